@@ -93,7 +93,8 @@ const parts = {
     leases: ". calls",
     watches: ". calls",
     cluster: ". options calls data",
-    opening: ". certificates options calls raft-node.ts data leases watches cluster",
+    recipes: ".",
+    opening: ". certificates options calls raft-node.ts data leases watches cluster recipes",
   },
   api: {
     "answer-room.ts": "few-at-a-time.ts",
@@ -131,6 +132,11 @@ const parts = {
     "serve.ts": "advertised.ts listen-addresses.ts listeners.ts serve-options.ts metrics.ts threads",
     "index.ts": "serve.ts",
   },
+};
+
+/** Parts that may import fewer layers than their own layer may. Recipes also run where no node is. */
+const narrowParts = {
+  "client/recipes": "core host errors.ts",
 };
 
 const importPattern =
@@ -196,7 +202,9 @@ for (const file of files) {
     } else if (isTest(target)) {
       problems.push(`src/${file}:${line}: imports ${target}, which belongs to the tests`);
     } else if (to !== layer) {
-      if (!layers[layer].split(" ").includes(to)) problems.push(`src/${file}:${line}: ${layer} may not import ${target}`);
+      const importer = `${layer}/${part}` in narrowParts ? `${layer}/${part}` : layer;
+      const allowed = narrowParts[importer] ?? layers[layer];
+      if (!allowed.split(" ").includes(to)) problems.push(`src/${file}:${line}: ${importer} may not import ${target}`);
     } else if (part !== undefined) {
       const toPart = partOf(target, layer);
       if (toPart !== part && !parts[layer][part].split(" ").includes(toPart)) {

@@ -30,7 +30,13 @@ import type {
 import type { Op, Txn, TxnResult } from "./transaction.ts";
 
 /** You can share a client, and call its methods from anywhere. */
-export interface Client extends AsyncDisposable {
+export interface Client extends Primitives, Recipes {}
+
+/** The calls that are written only on the primitive calls. Closing a client ends what they made. */
+export interface Recipes {}
+
+/** The calls that each kind of client makes in its own way. */
+export interface Primitives extends AsyncDisposable {
   get(key: Key, options?: ReadOptions): Promise<KeyValue | undefined>;
   /** Returns one answer for each key, in the same order, all as of one revision. */
   getMany(keys: readonly Key[], options?: ReadOptions): Promise<readonly (KeyValue | undefined)[]>;

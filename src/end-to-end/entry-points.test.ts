@@ -217,7 +217,7 @@ test("docs/api.md mentions every value that can be imported, and every call of a
   const spoken = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
   const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !spoken(value)));
   for (const [file, declaration] of [
-    ["src/client/client.ts", "Client"],
+    ["src/client/client.ts", "Primitives"],
     ["src/client/engine.ts", "Engine"],
   ] as const) {
     const text = readFileSync(join(root, file), "utf8");

@@ -137,13 +137,13 @@ export class EngineEnd {
     endStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
   }
 
-  /** Settles within closeTimeoutMs, whatever the node does. */
-  close(): Promise<void> {
-    this.#closing ??= this.#close();
+  /** Settles within closeTimeoutMs, whatever the node does. `spentMs` of it are over already. */
+  close(spentMs = 0): Promise<void> {
+    this.#closing ??= this.#close(spentMs);
     return this.#closing;
   }
 
-  async #close(): Promise<void> {
+  async #close(spentMs: number): Promise<void> {
     const { port, context, status, endStreams } = this.#options;
     const { calls, clock, settings } = context;
     context.ended = true;
@@ -153,7 +153,7 @@ export class EngineEnd {
     calls.refuse(new EngineError("CLOSED", "the engine is closed", {}));
     this.#options.beginClosing?.();
     port.ref();
-    const { closeTimeoutMs } = settings;
+    const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - spentMs);
     const closeBy = clock.now() + closeTimeoutMs;
     const waitMs = closeTimeoutMs - Math.min(TERMINATE_MS_MAX, closeTimeoutMs / 4);
     if (!this.#gone) {

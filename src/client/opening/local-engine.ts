@@ -47,6 +47,9 @@ import { LocalWatches } from "../watches/watches.ts";
 import { NodeClient } from "./node-client.ts";
 import { EngineEnd, openFront, type Opened } from "./lifecycle.ts";
 import { LocalWrites } from "../data/writes.ts";
+import type { Recipes } from "../client.ts";
+import { addRecipes } from "../recipes/recipes.ts";
+import type { Scope } from "../recipes/scope.ts";
 import type { Op, Txn, TxnResult } from "../transaction.ts";
 
 /** Waits until the node is open. Rejects as Engine.open does. */
@@ -58,6 +61,9 @@ export function openLocalEngine(
 ): Promise<LocalEngine> {
   return openFront(port, (opened) => new LocalEngine(port, clock, settings, random, opened), settings.log);
 }
+
+// oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
+export interface LocalEngine extends Recipes {}
 
 /** The interface Engine describes the methods. */
 export class LocalEngine extends NodeClient implements Engine {
@@ -71,7 +77,8 @@ export class LocalEngine extends NodeClient implements Engine {
   readonly #watches: LocalWatches;
   readonly #leases: LocalLeases;
   readonly #end: EngineEnd;
-  #leaving: Promise<void> | undefined;
+  readonly #scope: Scope;
+  #closing: Promise<void> | undefined;
 
   constructor(port: NodePort, clock: Clock, settings: EngineSettings, random: Random, opened: Opened) {
     const calls = new Calls({
@@ -100,12 +107,17 @@ export class LocalEngine extends NodeClient implements Engine {
       warn: (message, fields) => status.log("warn", message, fields),
     });
     this.#leases = new LocalLeases(context, random);
+    this.#scope = addRecipes(this, { clock, random, timeoutMs: settings.timeoutMs, closeTimeoutMs: settings.closeTimeoutMs });
     this.#end = new EngineEnd({
       port,
       context,
       status,
       beginClosing: () => this.#leases.end(),
-      endStreams: (error) => this.#watches.end(error),
+      endStreams: (error) => {
+        this.#watches.end(error);
+        // The node can also end without a call of close().
+        this.#scope.close().catch(() => {}); // It does not reject.
+      },
     });
     exposeInternals(this, {
       context,
@@ -236,9 +248,19 @@ export class LocalEngine extends NodeClient implements Engine {
   }
 
   close(options?: CloseOptions): Promise<void> {
-    if (options?.leave !== true || this.#end.isClosing) return this.#end.close();
-    this.#leaving ??= this.#leave().then(() => this.#end.close());
-    return this.#leaving;
+    this.#closing ??= this.#close(options?.leave === true);
+    return this.#closing;
+  }
+
+  async #close(leave: boolean): Promise<void> {
+    const { clock } = this.#context;
+    const begunAt = clock.now();
+    const recipesClosed = this.#scope.close();
+    // With nothing to wait for, the engine refuses calls from this very tick on.
+    if (!this.#scope.isEmpty) await recipesClosed;
+    const spentMs = clock.now() - begunAt;
+    if (leave && !this.#end.isClosing) await this.#leave();
+    await this.#end.close(spentMs);
   }
 
   async #leave(): Promise<void> {

@@ -1,0 +1,85 @@
+/** What the recipes of one client are built on, and the list of what they have made for it. */
+import { EngineError } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import type { Random } from "../../host/random.ts";
+import type { Primitives } from "../client.ts";
+
+/** One client has at most this many locks, jobs, views and the like at a time. */
+export const OWNED_MAX = 100_000;
+
+/** All that a recipe knows of the world beside its client. A namespace shares that of its parent. */
+export interface RecipeHost {
+  readonly clock: Clock;
+  readonly random: Random;
+  /** How long a call of the client may take if its caller does not say. */
+  readonly timeoutMs: number;
+  /** How long the client's close() may take. The recipes get half of it. */
+  readonly closeTimeoutMs: number;
+}
+
+/** Something that ends with the client that made it. */
+export interface Owned {
+  close(): Promise<void>;
+}
+
+/** Each client has one. */
+export class Scope {
+  readonly client: Primitives;
+  readonly host: RecipeHost;
+  readonly #owned = new Set<Owned>();
+  #isClosed = false;
+  #closing: Promise<void> | undefined;
+
+  constructor(client: Primitives, host: RecipeHost) {
+    this.client = client;
+    this.host = host;
+  }
+
+  /** Is true from the moment at which close() is called. */
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  get isEmpty(): boolean {
+    return this.#owned.size === 0;
+  }
+
+  /** Closes `owned` when the client closes, unless it is forgotten before. Throws CLOSED or OVERLOADED. */
+  own(owned: Owned): void {
+    if (this.#isClosed) throw new EngineError("CLOSED", "the client is closed", {});
+    if (this.#owned.size >= OWNED_MAX) {
+      const details = { limit: "owned", max: OWNED_MAX, retryAfterMs: 1_000 };
+      throw new EngineError("OVERLOADED", `this client has ${OWNED_MAX} locks, jobs and views already`, details);
+    }
+    this.#owned.add(owned);
+  }
+
+  forget(owned: Owned): void {
+    this.#owned.delete(owned);
+  }
+
+  /**
+   * Closes all that is owned, at the same time. The client calls this while its own calls still
+   * work, so that locks can be released. It resolves within half of `closeTimeoutMs`.
+   */
+  close(): Promise<void> {
+    if (!this.#isClosed) {
+      this.#isClosed = true;
+      if (!this.isEmpty) this.#closing = this.#closeOwned();
+    }
+    return this.#closing ?? Promise.resolve();
+  }
+
+  async #closeOwned(): Promise<void> {
+    const closed = Promise.allSettled([...this.#owned].map(async (owned) => owned.close()));
+    await new Promise<void>((resolve) => {
+      const timer = this.host.clock.setTimer(this.host.closeTimeoutMs / 2, resolve);
+      const end = (): void => {
+        timer.cancel();
+        resolve();
+      };
+      closed.then(end, end);
+    });
+    this.#owned.clear();
+  }
+}
