@@ -44,8 +44,17 @@ export interface ErrorDetails {
    */
   INCOMPATIBLE: { readonly what: string; readonly found: string; readonly supported: string };
   UNSUPPORTED: { readonly feature: string; readonly server: string };
+  /** A value is no counter, or does not fit the schema of its collection. */
+  INVALID_VALUE: { readonly key: string; readonly issues: readonly ValueIssue[] };
   /** An invariant is broken. The node has stopped, and the process goes on. Please report it. */
   INTERNAL: { readonly invariant: string };
+}
+
+/** One thing that is wrong with a value. It has the shape of an issue of Standard Schema. */
+export interface ValueIssue {
+  readonly message: string;
+  /** Leads from the document to the part that is wrong, for example `["address", "zip"]`. */
+  readonly path?: readonly PropertyKey[] | undefined;
 }
 
 export type ErrorCode = keyof ErrorDetails;
@@ -86,6 +95,18 @@ export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
     this.mayHaveApplied = options?.mayHaveApplied ?? false;
     this.details = details;
     Object.defineProperty(this, BRAND, { value: true });
+  }
+
+  /**
+   * True if the same call may succeed later, and repeating it cannot do anything twice. That is so
+   * for UNAVAILABLE, TIMEOUT and OVERLOADED, unless the write may have happened, the node has
+   * stopped for good, or the call asks for more than one answer can hold.
+   */
+  get isRetryable(): boolean {
+    const error = this as AnyEngineError;
+    if (error.mayHaveApplied) return false;
+    if (error.code === "UNAVAILABLE") return error.details.reason !== "failed" && error.details.reason !== "removed";
+    return error.code === "OVERLOADED" ? error.details.retryAfterMs > 0 : error.code === "TIMEOUT";
   }
 
   /** Also recognizes the errors of another copy of the package. */
@@ -130,6 +151,12 @@ export function noSpace(of: "quota" | "disk" | "keys", used: number, max: number
 
 export function invalidArgument(argument: string, reason: string): EngineError<"INVALID_ARGUMENT"> {
   return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason });
+}
+
+/** `key` is empty if it is not known. The message tells the first three issues. */
+export function invalidValue(key: string, issues: readonly ValueIssue[]): EngineError<"INVALID_VALUE"> {
+  const told = issues.slice(0, 3).map(({ message, path = [] }) => (path.length > 0 ? `${path.map(String).join(".")}: ` : "") + message);
+  return new EngineError("INVALID_VALUE", `the value of ${key === "" ? "a key" : key} is invalid: ${told.join("; ")}`, { key, issues });
 }
 
 /**

@@ -16,6 +16,7 @@ export type {
   Comparison,
   DeleteOp,
   GetOp,
+  IncrementOp,
   Match,
   Op,
   OpResult,
@@ -39,6 +40,7 @@ export {
   type ClusterId,
   type DeleteOptions,
   type DeleteResult,
+  type IncrementOptions,
   type Key,
   type KeyMeta,
   type KeyRange,
@@ -70,4 +72,4 @@ export {
 export { type Held, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export { EngineError } from "./errors.ts";
-export type { AnyEngineError, ErrorCode, ErrorDetails } from "./errors.ts";
+export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";

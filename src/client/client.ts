@@ -22,6 +22,7 @@ import type {
   RangeOptions,
   RangeResult,
   Scan,
+  IncrementOptions,
   PutOptions,
   PutResult,
   DeleteOptions,
@@ -61,6 +62,12 @@ export interface Primitives extends AsyncDisposable {
     value: Value,
     options?: Pick<PutOptions, "lease" | "ttlMs" | "signal" | "timeoutMs">,
   ): Promise<boolean>;
+  /**
+   * Adds `by` to a counter, and returns the new number. `by` is a safe integer, and 1 by default.
+   * A counter is decimal text, and a missing key counts as 0. The key stays on the lease that it
+   * has. Rejects with INVALID_VALUE if the value is no such text, or the sum no safe integer.
+   */
+  increment(key: Key, by?: number, options?: IncrementOptions): Promise<number>;
 
   /**
    * Reads the key, calls `change`, and writes what it returns. If somebody else has written the

@@ -126,6 +126,13 @@ export interface PutOptions extends CallOptions {
   readonly prevKv?: boolean | undefined;
 }
 
+/** `lease` and `ttlMs` are used only if the increment creates the key. */
+export interface IncrementOptions extends CallOptions {
+  readonly lease?: LeaseId | Lease | undefined;
+  /** The key goes this long after its creation, however often it is incremented. */
+  readonly ttlMs?: number | undefined;
+}
+
 export interface PutResult {
   readonly revision: Revision;
   readonly prevKv: KeyValue | undefined;

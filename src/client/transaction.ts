@@ -70,9 +70,20 @@ export interface RangeOp {
 export type PutOp = {
   readonly put: Key;
   readonly lease?: LeaseId | Lease | undefined;
+  /** The key goes after this time, unless it is written again. Each put has its own time. */
+  readonly ttlMs?: number | undefined;
   readonly ignoreLease?: boolean | undefined;
   readonly prevKv?: boolean | undefined;
 } & ({ readonly value: Value } | { readonly ignoreValue: true });
+
+/** Adds to a counter, as Client.increment does. Its result is the new number. */
+export interface IncrementOp {
+  readonly increment: Key;
+  /** The default is 1. */
+  readonly by?: number | undefined;
+  readonly lease?: LeaseId | Lease | undefined;
+  readonly ttlMs?: number | undefined;
+}
 
 export interface DeleteOp {
   readonly delete: Target;
@@ -87,7 +98,7 @@ export interface TxnOp {
   readonly txn: Txn;
 }
 
-export type Op = GetOp | RangeOp | PutOp | DeleteOp | TxnOp;
+export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | TxnOp;
 
 /**
  * Does the operations of `success` if every comparison holds or if there are none, and otherwise
@@ -105,6 +116,7 @@ export type OpResult<O> = O extends { readonly get: Key }
   ? KeyValue | undefined
   : O extends { readonly txn: infer T }
     ? TxnResult<BranchOf<T, "success">, BranchOf<T, "failure">>
+    : O extends { readonly increment: Key } ? number
     : O extends { readonly put: Key }
       ? PutResult
       : O extends { readonly delete: Target }

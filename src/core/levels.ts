@@ -24,6 +24,8 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 is everything in the first release.
   { since: "0.1.0", operationMax: 14 },
+  // Level 2 adds increments, and several times to live in one transaction.
+  { since: "0.2.0", operationMax: 15 },
 ];
 
 /** The highest level that this program knows. */

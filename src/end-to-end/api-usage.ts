@@ -186,7 +186,7 @@ export async function transactions(client: Client): Promise<void> {
   // @ts-expect-error A put has a value, or the option `ignoreValue`.
   await client.txn({ success: [{ put: "a" }] });
   // @ts-expect-error This operation does not exist.
-  await client.txn({ success: [{ increment: "a" }] });
+  await client.txn({ success: [{ append: "a" }] });
   // @ts-expect-error A comparison needs a key or a range.
   await client.txn({ compare: [{ value: "a" }] });
   // @ts-expect-error This comparison does not exist.

@@ -21,7 +21,7 @@ interface Block {
 
 const documents: readonly string[] = [
   ...readdirSync(root).filter((name) => name.endsWith(".md")),
-  ...readdirSync(path.join(root, "docs")).map((name) => `docs/${name}`),
+  ...readdirSync(path.join(root, "docs"), { recursive: true, encoding: "utf8" }).map((name) => `docs/${name.replaceAll(path.sep, "/")}`),
 ].filter((name) => name.endsWith(".md"));
 
 function blocksOf(document: string): readonly Block[] {
@@ -36,14 +36,19 @@ function blocksOf(document: string): readonly Block[] {
 
 const blocks = documents.flatMap(blocksOf);
 
+/** The code of the documents may use these packages besides this one. */
+const IMPORTED: readonly string[] = ["@types", "zod", "etcd3"];
+
 /** Makes a directory in which "d-engine" is this package. */
 function withPackage(body: (directory: string) => void): void {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-documents-"));
   try {
     mkdirSync(path.join(directory, "node_modules"));
     symlinkSync(root, path.join(directory, "node_modules/d-engine"), "junction");
-    if (existsSync(path.join(root, "node_modules/@types")))
-      symlinkSync(path.join(root, "node_modules/@types"), path.join(directory, "node_modules/@types"), "junction");
+    for (const name of IMPORTED) {
+      const installed = path.join(root, "node_modules", name);
+      if (existsSync(installed)) symlinkSync(installed, path.join(directory, "node_modules", name), "junction");
+    }
     writeFileSync(path.join(directory, "package.json"), JSON.stringify({ type: "module" }));
     body(directory);
   } finally {
@@ -53,6 +58,15 @@ function withPackage(body: (directory: string) => void): void {
 
 test("the README has code to run", () => {
   assert.ok(blocks.some(({ document, runs }) => document === "README.md" && runs));
+});
+
+test("each guide has code, and no block that these tests do not run", () => {
+  for (const guide of documents.filter((name) => name.startsWith("docs/guides/"))) {
+    const fences = readFileSync(path.join(root, guide), "utf8").match(/^\s*```/gm) ?? [];
+    const run = blocks.filter(({ document, runs }) => document === guide && runs);
+    assert.ok(run.length > 0, `${guide} has no code`);
+    assert.equal(fences.length, 2 * run.length, `${guide} has a block that does not run`);
+  }
 });
 
 test("every block of TypeScript in the documents compiles", () => {
@@ -116,6 +130,7 @@ test("docs/errors.md has one heading for each code, and none for anything else",
     IN_USE: true,
     INCOMPATIBLE: true,
     UNSUPPORTED: true,
+    INVALID_VALUE: true,
     INTERNAL: true,
   };
   const text = readFileSync(path.join(root, "docs/errors.md"), "utf8");

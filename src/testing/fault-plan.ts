@@ -217,6 +217,7 @@ export function drawPlan(random: SimRandom, profile: SwarmProfile = {}): SwarmPl
       transferShare: 0.25,
       txnShare: 0.25,
       updateShare: 0.05,
+      incrementShare: 0.05,
       plainShare: 0.1,
       compactShare: random.pick([0, 0.003, 0.02]),
       pastShare: 0.4,

@@ -288,6 +288,12 @@ export const TRANSACTIONS: SwarmProfile = {
   scanPageBytes: 200,
 };
 
+/** Clients add to two counters while leaders are lost. */
+export const INCREMENTS: SwarmProfile = {
+  ...TRANSACTIONS,
+  transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 1, transferShare: 0, txnShare: 0, incrementShare: 0.6 },
+};
+
 /** Watches get transactions in several batches, while they lag and snapshots come. */
 export const PARTS: SwarmProfile = {
   ...TRANSACTIONS,
@@ -367,6 +373,7 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   foundings: FOUNDINGS,
   strangers: STRANGERS,
   transactions: TRANSACTIONS,
+  increments: INCREMENTS,
   pasts: PASTS,
   stale: STALE,
 };

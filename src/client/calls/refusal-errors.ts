@@ -1,6 +1,6 @@
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
-import { EngineError, invalidArgument, noSpace } from "../../errors.ts";
+import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";
 import { sessionError } from "./session-errors.ts";
 
 /** Returns the caller's error for an error that packing a command has thrown. */
@@ -65,6 +65,10 @@ export function refusalError(refusal: Refusal): EngineError {
       });
     case "keyNotFound":
       return new EngineError("NOT_FOUND", "there is no such key: nothing can be kept of it", { what: "key", id: "" });
+    case "notCounter":
+      return invalidValue("", [{ message: "a counter is a whole number in decimal text, with at most 16 digits" }]);
+    case "counterRange":
+      return invalidValue("", [{ message: `a counter stays between ${Number.MIN_SAFE_INTEGER} and ${Number.MAX_SAFE_INTEGER}` }]);
     case "txnOps":
       return invalidArgument("txn", `a transaction has at most ${max} comparisons, and as many operations in a branch (limits.txnOpsMax)`);
     case "txnKeys":
@@ -90,7 +94,7 @@ export function refusalError(refusal: Refusal): EngineError {
     case "sessionSlotsMax":
       return sessionError(code, max);
     case "malformed":
-      return new EngineError("UNSUPPORTED", "the members refuse the command as malformed", { feature: code, server: "member" });
+      return new EngineError("UNSUPPORTED", "the members refuse the command as malformed: it may be newer than the feature level of the cluster", { feature: code, server: "member" });
     case "unsupported":
       return new EngineError(
         "UNSUPPORTED",

@@ -3,7 +3,7 @@
  * once, so that a later change of them has no effect.
  */
 import { types } from "node:util";
-import { KEY_BYTES_MAX, TXN_DEPTH_MAX } from "../../core/kv/limits.ts";
+import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/kv/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
@@ -33,12 +33,13 @@ const RANGE_FIELDS = [
 const KNOWN_OPS: Readonly<Record<string, ReadonlySet<string>>> = {
   get: new Set(["get"]),
   range: new Set(["range", ...RANGE_FIELDS]),
-  put: new Set(["put", "value", "lease", "ignoreLease", "ignoreValue", "prevKv"]),
+  put: new Set(["put", "value", "lease", "ttlMs", "ignoreLease", "ignoreValue", "prevKv"]),
+  increment: new Set(["increment", "by", "lease", "ttlMs"]),
   delete: new Set(["delete", "prevKv"]),
   txn: new Set(["txn"]),
 };
-const KINDS = ["put", "get", "delete", "range", "txn"];
-const ONE_KIND = "it must have exactly one of get, range, put, delete and txn";
+const KINDS = ["put", "get", "delete", "range", "txn", "increment"];
+const ONE_KIND = "it must have exactly one of get, range, put, increment, delete and txn";
 const MATCHES: Readonly<Record<string, CompareResult>> = { not: "not", lessThan: "less", greaterThan: "greater" };
 
 /** Throws INVALID_ARGUMENT. */
@@ -151,6 +152,8 @@ function toOp(given: unknown, depth: number): TxnCommandOp {
       return { kind: "range", request: toRange(op) };
     case "put":
       return toPut(op);
+    case "increment":
+      return toIncrement(op);
     case "delete": {
       const target = op["delete"] as Target;
       const prevKv = flagOf(op, "prevKv");
@@ -174,6 +177,19 @@ function toRange(op: Readonly<Record<string, unknown>>): RangeRequest {
   return rangeRequest(toInterval(range as KeyRange), options as RangeOptions, false);
 }
 
+function ttlOf(op: Readonly<Record<string, unknown>>): number | undefined {
+  const ttlMs = op["ttlMs"] as number | undefined;
+  checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+  return ttlMs;
+}
+
+function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
+  const by = op["by"] as number | undefined;
+  checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });
+  const lease = leaseIdOf(op["lease"] as LeaseId | Lease | undefined);
+  return { kind: "increment", key: toOwnKey(op["increment"]), by: by ?? 1, lease, ttlMs: ttlOf(op) };
+}
+
 function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {
   const ignoreValue = flagOf(op, "ignoreValue");
   if (ignoreValue === Object.hasOwn(op, "value")) throw invalidArgument("put", "a put has a value, or ignoreValue: true");
@@ -182,7 +198,7 @@ function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {
     key: toOwnKey(op["put"]),
     value: ignoreValue ? NOTHING : toBytes(op["value"] as Value, "value"),
     lease: leaseIdOf(op["lease"] as LeaseId | Lease | undefined),
-    ttlMs: undefined,
+    ttlMs: ttlOf(op),
     ignoreValue,
     ignoreLease: flagOf(op, "ignoreLease"),
     prevKv: flagOf(op, "prevKv"),

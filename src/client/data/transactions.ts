@@ -209,6 +209,8 @@ function resultsOf(ops: readonly TxnCommandOp[], answers: TxnAnswerReader): read
         const prevKv = answers.kv();
         return { revision, prevKv: prevKv === undefined ? undefined : createKeyValue(prevKv) };
       }
+      case "increment":
+        return answers.number;
       case "delete":
         return { deleted: answers.number, revision, prevKvs: answers.kvs().map(createKeyValue) };
       case "range": {

@@ -2,18 +2,19 @@
 import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
 import { leaseIdOf, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
 import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
 import type { WriteWaiter } from "../calls/calls.ts";
-import type { DeleteOptions, DeleteResult, Key, PutOptions, PutResult, Target, Value } from "../kv.ts";
+import type { DeleteOptions, DeleteResult, IncrementOptions, Key, PutOptions, PutResult, Target, Value } from "../kv.ts";
 import { createKeyValue } from "../decoded-kv.ts";
 
 const KNOWN_PUT: ReadonlySet<string> = new Set([...CALL_OPTIONS, "lease", "ttlMs", "ignoreLease", "ignoreValue", "prevKv"]);
 const KNOWN_DELETE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "prevKv"]);
 const KNOWN_SWAP: ReadonlySet<string> = new Set([...CALL_OPTIONS, "lease", "ttlMs"]);
+const KNOWN_INCREMENT: ReadonlySet<string> = KNOWN_SWAP;
 
 const NOTHING = new Uint8Array(0);
 
@@ -95,6 +96,25 @@ export class LocalWrites {
     }
   }
 
+  increment(key: Key, by = 1, options: IncrementOptions = {}): Promise<number> {
+    try {
+      checkOptions(options, KNOWN_INCREMENT, "options");
+      const { ttlMs, signal } = options;
+      checkNumber(by, "by", { min: Number.MIN_SAFE_INTEGER });
+      checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
+      const lease = leaseIdOf(options.lease);
+      const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
+      const keyBytes = toKey(key);
+      return this.#context.command(
+        { signal, timeoutMs, explain: (error) => ofKey(error, key) },
+        (batch) => batch.increment(keyBytes, by, { ttlMs, lease }),
+        (result) => result.counter,
+      );
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
   compareAndSwap(
     key: Key,
     expected: Value | undefined,
@@ -139,10 +159,11 @@ const capture = (resolve: (result: PutResult) => void, reject: (error: EngineErr
   capturedReject = reject;
 };
 
-/** Adds the key to an error. Members refuse without naming it, but a put has only one key. */
+/** Adds the key to an error. Members refuse without naming it, but the call has only one key. */
 function ofKey(error: EngineError, key: Key): EngineError {
-  if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;
   const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
+  if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
+  if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;
   return new EngineError("NOT_FOUND", `there is no key ${id} of which anything could be kept`, { what: "key", id });
 }
 

@@ -17,6 +17,7 @@ import type {
   CallOptions,
   DeleteOptions,
   DeleteResult,
+  IncrementOptions,
   Key,
   KeyMeta,
   KeyRange,
@@ -214,6 +215,10 @@ export class LocalEngine extends NodeClient implements Engine {
     options?: Pick<PutOptions, "lease" | "ttlMs" | "signal" | "timeoutMs">,
   ): Promise<boolean> {
     return this.#writes.compareAndSwap(key, expected, value, options);
+  }
+
+  increment(key: Key, by?: number, options?: IncrementOptions): Promise<number> {
+    return this.#writes.increment(key, by, options);
   }
 
   update(

@@ -50,6 +50,8 @@ export const REFUSALS = [
   "sessionSlotsMax",
   "keptBytes",
   "txnKeys",
+  "notCounter",
+  "counterRange",
 ] as const;
 
 export type RefusalCode = (typeof REFUSALS)[number];

@@ -76,6 +76,8 @@ export type OperationBody =
    * Only the last one may have been put.
    */
   | { readonly kind: "update"; readonly key: string; readonly tries: { readonly value: string; readonly modRevision: number }[] }
+  /** Each increment has an amount of its own, by which its change is recognized. */
+  | { readonly kind: "increment"; readonly key: string; readonly by: number; counter?: number }
   | { readonly kind: "compact"; readonly revision: number };
 
 export interface Operation {

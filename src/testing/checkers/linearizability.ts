@@ -193,6 +193,14 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
       claim(operation, revision, { kind: "put", key: body.key, value: last.value, cause: undefined }, model, claimed);
       break;
     }
+    case "increment": {
+      const value = String(body.counter);
+      operation.revision = model.firstWhere(body.key, 1, (kv) => kv.value === value);
+      if (operation.revision === undefined) fail("an increment was answered with a number that its key never had", operation);
+      claim(operation, operation.revision, { kind: "put", key: body.key, value, cause: undefined }, model, claimed);
+      if (stepAt(body.key, operation.revision, model) !== body.by) fail("an increment has added another amount", operation);
+      break;
+    }
     case "compact":
       break;
   }
@@ -316,10 +324,12 @@ function checkRange(operation: Operation, body: OperationBody & { readonly kind:
  */
 function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataModel, claimed: Map<number, Operation>): void {
   const writers = new Map<string, Operation>();
+  const openIncrements = new Set<string>();
   const openDeletes = new Map<string, number>();
   for (const operation of operations) {
     const { body } = operation;
     for (const value of valuesOf(body)) writers.set(value, operation);
+    if (body.kind === "increment" && operation.outcome !== "refused") openIncrements.add(`${body.key} ${body.by}`);
     if (body.kind === "delete" && operation.outcome === "unknown") openDeletes.set(body.key, (openDeletes.get(body.key) ?? 0) + 1);
   }
   const done = new Map<Operation, number>();
@@ -339,6 +349,7 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
     for (const event of change?.events ?? []) {
       if (event.kind === "put") {
         const writer = writers.get(event.value);
+        if (writer === undefined && openIncrements.delete(`${event.key} ${stepAt(event.key, revision, model)}`)) continue;
         if (writer !== undefined && model.putAt(event.value) !== revision) fail(`revision ${revision} puts a value a second time`, writer);
         if (writer?.body.kind === "update") checkUpdate(writer, writer.body, event.value, revision, model);
         if (writer === undefined || !("key" in writer.body) || writer.body.key !== event.key) {
@@ -359,6 +370,11 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
       }
     }
   }
+}
+
+/** Returns what a revision has added to a counter. */
+function stepAt(key: string, revision: number, model: DataModel): number {
+  return Number(model.at(key, revision).value) - Number(model.at(key, revision - 1).value ?? 0);
 }
 
 /**
@@ -483,7 +499,7 @@ function firstCount({ prefix, found }: OperationBody & { readonly kind: "query" 
 }
 
 function changes(body: OperationBody): boolean {
-  if (body.kind === "put" || body.kind === "update") return true;
+  if (body.kind === "put" || body.kind === "update" || body.kind === "increment") return true;
   if (body.kind === "txn") return body.answer !== undefined && hasChanged(body.answer);
   if (body.kind === "delete") return body.deleted !== 0;
   return body.kind === "compareAndSwap" && body.swapped !== false;

@@ -24,6 +24,7 @@ export interface RangeValues {
 export type OpAnswer =
   | { readonly kind: "get"; readonly value: ReadValue | undefined }
   | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
+  | { readonly kind: "increment"; readonly counter: number }
   | { readonly kind: "delete"; readonly revision: number; readonly deleted: number; readonly before: readonly ReadValue[] }
   | { readonly kind: "range"; readonly revision: number; readonly found: RangeValues }
   | { readonly kind: "txn"; readonly answer: TxnAnswer };
@@ -91,7 +92,10 @@ export function runTxn(model: DataModel, prefix: string, revision: number, txn: 
 export function hasChanged(answer: TxnAnswer): boolean {
   return answer.results.some(
     (result) =>
-      result.kind === "put" || (result.kind === "delete" && result.deleted > 0) || (result.kind === "txn" && hasChanged(result.answer)),
+      result.kind === "put" ||
+      result.kind === "increment" ||
+      (result.kind === "delete" && result.deleted > 0) ||
+      (result.kind === "txn" && hasChanged(result.answer)),
   );
 }
 
@@ -159,6 +163,11 @@ class Run {
       const gone = inside(typeof target === "string" ? { start: target, end: `${target}\0` } : (target as KeyRange), this.#data);
       for (const { key } of gone) this.#delete(key);
       return { kind: "delete", deleted: gone.length, before: op.prevKv === true ? gone : [], revision: this.#now };
+    }
+    if ("increment" in op) {
+      const counter = Number(this.#data.get(op.increment as string)?.value ?? 0) + (op.by ?? 1);
+      this.#put(op.increment as string, String(counter));
+      return { kind: "increment", counter };
     }
     const key = op.put as string;
     const before = this.#data.get(key);

@@ -2,7 +2,7 @@
  * Planted bugs in transactions, in reads of the past, in reads with a limit on staleness, and in
  * compaction.
  */
-import { PASTS, STALE, TRANSACTIONS } from "../profiles.ts";
+import { INCREMENTS, PASTS, STALE, TRANSACTIONS } from "../profiles.ts";
 import type { Canary } from "./canaries.ts";
 
 export const TXN_CANARIES: readonly Canary[] = [
@@ -18,6 +18,19 @@ export const TXN_CANARIES: readonly Canary[] = [
     ],
     profile: TRANSACTIONS,
     seedsMax: 20,
+  },
+  {
+    name: "an increment is applied twice",
+    edits: [
+      {
+        file: "core/kv/machine/machine.ts",
+        find: "if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);",
+        replace: `if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);
+          if (by % 20 === 0) data.put(key, counterBytes(sum + by), ++this.#currentRevision, lease);`,
+      },
+    ],
+    profile: INCREMENTS,
+    seedsMax: 2,
   },
   {
     name: "a read sees a transaction of which only some parts are done",

@@ -25,6 +25,7 @@ export interface TxnPlan {
   readonly transferShare: number;
   readonly txnShare: number;
   readonly updateShare: number;
+  readonly incrementShare?: number;
   readonly plainShare: number;
   readonly compactShare: number;
   /** Shares of the reads. */
@@ -52,6 +53,7 @@ export class TxnWorkload {
    */
   readonly compactions: { readonly revision: number; readonly at: number }[] = [];
   #clients = 0;
+  #increments = 0;
   readonly #revision: () => number;
 
   constructor(options: {
@@ -94,11 +96,12 @@ export class TxnWorkload {
   }
 
   #call(caller: Caller): Promise<void> {
-    const { transferShare, txnShare, updateShare, plainShare, compactShare } = this.#plan;
+    const { transferShare, txnShare, updateShare, incrementShare = 0, plainShare, compactShare } = this.#plan;
     let draw = this.#random.fraction();
     if ((draw -= transferShare) < 0) return this.#transfer(caller);
     if ((draw -= txnShare) < 0) return this.#txn(caller, this.#draw.txn(caller.name));
     if ((draw -= updateShare) < 0) return this.#update(caller);
+    if ((draw -= incrementShare) < 0) return this.#increment(caller);
     if ((draw -= plainShare) < 0) return this.#write(caller);
     if ((draw -= compactShare) < 0) return this.#compact(caller);
     return this.#read(caller);
@@ -138,6 +141,22 @@ export class TxnWorkload {
         { timeoutMs },
       );
       return result?.revision;
+    });
+  }
+
+  /** Adds an amount that nobody else adds, by a call of its own or in a transaction. */
+  #increment(caller: Caller): Promise<void> {
+    const key = `${TXN_PREFIX}sum/${this.#random.below(COUNTER_KEYS)}`;
+    const by = ++this.#increments;
+    if (this.#random.chance(0.4)) {
+      const value = this.#workload.uniqueValue(caller.name);
+      const success = [{ increment: key, by }, { get: key }, { put: `${TXN_PREFIX}mark/${caller.name}/1`, value }];
+      return this.#txn(caller, { txn: { compare: [this.#draw.comparison()], success }, puts: [value] });
+    }
+    const body: OperationBody & { readonly kind: "increment" } = { kind: "increment", key, by };
+    return caller.record(body, {}, async () => {
+      body.counter = await caller.client.increment(key, by, { timeoutMs: caller.timeoutMs });
+      return undefined;
     });
   }
 
@@ -358,6 +377,7 @@ export function answerOf(txn: Txn, { succeeded, revision, results }: TxnResult):
 function opAnswerOf(op: Op, result: unknown): OpAnswer {
   const value = (kv: KeyValue | undefined): ReadValue | undefined => (kv === undefined ? undefined : readValue(kv.key, kv));
   if ("get" in op) return { kind: "get", value: value(result as KeyValue | undefined) };
+  if ("increment" in op) return { kind: "increment", counter: result as number };
   if ("txn" in op) return { kind: "txn", answer: answerOf(op.txn, result as TxnResult) };
   if ("range" in op) {
     const { kvs, count, more, revision } = result as RangeResult;

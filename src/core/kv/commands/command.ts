@@ -15,7 +15,7 @@
  * different data.
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
-import { featureLevelOf } from "../../levels.ts";
+import { FEATURE_LEVEL, featureLevelOf } from "../../levels.ts";
 import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { copyBytes, type KeyInterval } from "../../bytes.ts";
@@ -47,6 +47,11 @@ export const OP_FREE_HISTORY = 12;
 export const OP_SESSION_OPEN = 13;
 /** The `value` is the session's id, the high word first. */
 export const OP_SESSION_CLOSE = 14;
+/**
+ * Adds to a counter (machine/counter.ts). The `value` is the amount, as f64. A time to live or a
+ * lease is used only if the command creates the key. It needs feature level 2.
+ */
+export const OP_INCREMENT = 15;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -65,6 +70,8 @@ export const FLAG_IGNORE_LEASE = 64;
 export const COMMAND_HEADER_BYTES = 20;
 /** The length of the value of an OP_NO_SPACE. */
 export const NO_SPACE_BYTES = 24;
+/** The length of the amount of an increment. */
+export const AMOUNT_BYTES = 8;
 
 const KNOWN_FLAGS: readonly number[] = [
   0,
@@ -96,7 +103,7 @@ function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode
   if (op === OP_SESSION_OPEN || op === OP_SESSION_CLOSE) return checkSessionCommand(shape);
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
-  const known = KNOWN_FLAGS[op];
+  const known = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
   if (known === undefined || op === 0 || (flags & ~known) !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (op === OP_DELETE_RANGE) {
@@ -105,6 +112,7 @@ function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode
   } else {
     if (keyBytes === 0 || keyBytes > KEY_BYTES_MAX) return "keyBytes";
     if (op === OP_DELETE_KEY && shape.valueBytes > 0) return "malformed";
+    if (op === OP_INCREMENT && shape.valueBytes !== AMOUNT_BYTES) return "malformed";
   }
   if ((flags & FLAG_EXPECTED) === 0 && shape.expectedBytes > 0) return "malformed";
   if ((flags & FLAG_TTL) !== 0) {
@@ -169,6 +177,9 @@ export interface PutCommandOptions {
 
 const NOTHING = new Uint8Array(0);
 const NO_OPTIONS: PutCommandOptions = {};
+/** These bytes are used again for the amount of each increment. */
+const amountBytes = new Uint8Array(AMOUNT_BYTES);
+const amountView = new DataView(amountBytes.buffer);
 
 /**
  * Packs commands in a caller's thread. A command that could never be applied throws CommandError
@@ -236,6 +247,12 @@ export class CommandBatch {
   ): void {
     const flags = expected === undefined ? 0 : FLAG_EXPECTED;
     this.#append(OP_COMPARE_AND_SWAP, flags, key, value, expected ?? NOTHING, options.ttlMs, options.lease);
+  }
+
+  /** Adds an increment. Members refuse it unless `by` is a safe integer. */
+  increment(key: Uint8Array, by: number, options: Pick<PutCommandOptions, "ttlMs" | "lease"> = NO_OPTIONS): void {
+    amountView.setFloat64(0, by, true);
+    this.#append(OP_INCREMENT, 0, key, amountBytes, NOTHING, options.ttlMs, options.lease);
   }
 
   /** Adds a transaction that packTxn() has packed. */
@@ -343,7 +360,9 @@ export class CommandBatch {
     shape.expectedBytes = expected.length;
     shape.ttlMs = ttlMs ?? 0;
     shape.lease = lease;
-    const fault = checkCommand(shape, this.#featureLevel);
+    // An increment has no older form, so the members judge it. A node that has just started may not
+    // know yet which level its cluster has reached.
+    const fault = checkCommand(shape, op === OP_INCREMENT ? FEATURE_LEVEL : this.#featureLevel);
     if (fault !== undefined) throw new CommandError({ code: fault, max: limitOf(fault), lease: undefined });
     if (length > this.#requestBytesMax) throw new CommandError({ code: "requestBytes", max: this.#requestBytesMax, lease: undefined });
     this.#reserve(length);
@@ -394,7 +413,7 @@ function packNumbers(...numbers: readonly number[]): Uint8Array {
  * cannot import it.
  */
 interface TxnSource {
-  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RefusalCode;
+  read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RefusalCode;
 }
 
 /**
@@ -480,7 +499,7 @@ export class CommandReader implements Shape {
    */
   txn(reader: TxnSource): TxnCommand | RefusalCode {
     const at = this.#keyAt + this.keyBytes;
-    return reader.read(this.#bytes, this.#view, at, at + this.valueBytes);
+    return reader.read(this.#bytes, this.#view, at, at + this.valueBytes, this.#featureLevel);
   }
 
   /** Returns one of the 32-bit words in the value, counted from 0. */
@@ -490,7 +509,7 @@ export class CommandReader implements Shape {
 
   /** Returns one of the f64 numbers in the value, counted from 0. */
   number(place: number): number {
-    return this.#view.getFloat64(this.#keyAt + place * 8, true);
+    return this.#view.getFloat64(this.#keyAt + this.keyBytes + place * 8, true);
   }
 
   expected(): Uint8Array {

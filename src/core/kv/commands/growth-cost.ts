@@ -7,10 +7,19 @@
  * unpacking, and they are not trusted: bytes that make no sense count with their length.
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { COMMAND_HEADER_BYTES, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_TTL, OP_COMPARE_AND_SWAP, OP_PUT, OP_TXN } from "./command.ts";
+import {
+  COMMAND_HEADER_BYTES,
+  FLAG_IGNORE_VALUE,
+  FLAG_COMMAND_LEASE,
+  FLAG_TTL,
+  OP_COMPARE_AND_SWAP,
+  OP_INCREMENT,
+  OP_PUT,
+  OP_TXN,
+} from "./command.ts";
 import { TXN_DEPTH_MAX } from "../limits.ts";
 import { GROWTH_OVERHEAD_BYTES } from "./no-space.ts";
-import { COMPARE_HEADER_BYTES, KIND_PUT, KIND_TXN, OP_HEADER_BYTES, TXN_HEADER_BYTES } from "./txn-codec.ts";
+import { COMPARE_HEADER_BYTES, KIND_INCREMENT, KIND_PUT, KIND_TXN, OP_HEADER_BYTES, TXN_HEADER_BYTES } from "./txn-codec.ts";
 
 /** The growth in logical bytes and in keys. */
 export interface GrowthCost {
@@ -37,7 +46,8 @@ export function growthCost(record: Uint8Array, count: number, data: GrowthBasis)
     const length = view.getUint32(at, true);
     if (length < COMMAND_HEADER_BYTES || length > record.byteLength - at) break;
     const op = view.getUint8(at + 4);
-    if (op === OP_PUT || op === OP_COMPARE_AND_SWAP) {
+    // The text of a counter is shorter than the header and the amount of its increment.
+    if (op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT) {
       cost.keys++;
       const flags = view.getUint8(at + 5);
       if ((flags & FLAG_IGNORE_VALUE) !== 0) {
@@ -97,7 +107,7 @@ function addOps(packed: Packed, from: number, end: number, count: number, depth:
     const length = view.getUint32(at, true);
     if (length < OP_HEADER_BYTES || length > end - at) return end;
     const kind = view.getUint8(at + 4);
-    if (kind === KIND_PUT && length >= OP_HEADER_BYTES + 8) {
+    if ((kind === KIND_PUT || kind === KIND_INCREMENT) && length >= OP_HEADER_BYTES + 8) {
       cost.keys++;
       cost.bytes += GROWTH_OVERHEAD_BYTES;
       const flags = view.getUint8(at + 5);

@@ -9,7 +9,7 @@
  *   value of OP_NO_SPACE:  f64 which of SHORTAGES, from 1 | f64 used | f64 max
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_COMPARE_AND_SWAP, OP_NO_SPACE, OP_PUT, OP_TXN } from "./command.ts";
+import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_COMPARE_AND_SWAP, OP_INCREMENT, OP_NO_SPACE, OP_PUT, OP_TXN } from "./command.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
@@ -127,7 +127,7 @@ function lengthAt(view: DataView, at: number): number {
 
 function grows(view: DataView, at: number): boolean {
   const op = view.getUint8(at + 4);
-  if (op !== OP_TXN) return op === OP_PUT || op === OP_COMPARE_AND_SWAP;
+  if (op !== OP_TXN) return op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT;
   const bytes = new Uint8Array(view.buffer, view.byteOffset + at, view.getUint32(at, true));
   const txn = readTxn(bytes.subarray(COMMAND_HEADER_BYTES));
   return typeof txn !== "string" && puts(txn);
@@ -135,6 +135,6 @@ function grows(view: DataView, at: number): boolean {
 
 /** Tells whether either branch could put a key. */
 function puts(txn: TxnCommand): boolean {
-  const couldPut = (op: TxnCommandOp): boolean => op.kind === "put" || (op.kind === "txn" && puts(op.txn));
+  const couldPut = (op: TxnCommandOp): boolean => op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && puts(op.txn));
   return txn.success.some(couldPut) || txn.failure.some(couldPut);
 }

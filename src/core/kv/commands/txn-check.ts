@@ -5,26 +5,27 @@
  *
  * The rule of keys: on no path through the nested transactions may a key be put twice, or be both
  * put and deleted, in any order. The two branches of one transaction exclude each other, so both
- * may write the same keys. Deletions may overlap.
+ * may write the same keys. Deletions may overlap. An increment counts as a put.
  */
 import { isCount } from "../../count.ts";
 import { compareBytes, intervalOf, type KeyInterval } from "../../bytes.ts";
+import { FEATURE_LEVEL } from "../../levels.ts";
 import { COMMAND_BYTES_MAX, isTtl, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { canonicalLease } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
-import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnPut } from "./txn-command.ts";
+import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
 
 /**
  * Returns why a transaction is refused, or undefined if it can be applied. The comparisons, and
  * the operations of each branch, may number at most `opsMax`. A nested transaction may use what
  * its parent leaves of that number.
  */
-export function checkTxn(txn: TxnCommand, opsMax: number): RefusalCode | undefined {
-  const counted: Counted = { total: 0, puts: 0, deletions: 0, ttls: 0 };
+export function checkTxn(txn: TxnCommand, opsMax: number, featureLevel: number = FEATURE_LEVEL): RefusalCode | undefined {
+  const counted: Counted = { total: 0, puts: 0, deletions: 0, ttls: 0, increments: 0 };
   const fault = checkParts(txn, opsMax, 1, counted);
   if (fault !== undefined) return fault;
-  if (counted.ttls > 1) return "malformed";
+  if (featureLevel < 2 && (counted.ttls > 1 || counted.increments > 0)) return "malformed";
   // Most transactions write so little that no key can be written twice.
   if (counted.puts === 0 || (counted.puts === 1 && counted.deletions === 0)) return undefined;
   return writesOf(txn.success) === undefined || writesOf(txn.failure) === undefined ? "duplicateKey" : undefined;
@@ -35,6 +36,7 @@ interface Counted {
   puts: number;
   deletions: number;
   ttls: number;
+  increments: number;
 }
 
 function checkParts(txn: TxnCommand, opsMax: number, depth: number, counted: Counted): RefusalCode | undefined {
@@ -80,6 +82,11 @@ function checkOp(op: TxnCommandOp, opsLeft: number, depth: number, counted: Coun
       counted.puts++;
       if (op.ttlMs !== undefined) counted.ttls++;
       return checkPut(op);
+    case "increment":
+      counted.puts++;
+      counted.increments++;
+      if (!isKey(op.key)) return "keyBytes";
+      return Number.isSafeInteger(op.by) ? checkLease(op, false) : "malformed";
     case "delete":
       counted.deletions++;
       return checkWhere(op.where);
@@ -96,9 +103,13 @@ function checkPut(op: TxnPut): RefusalCode | undefined {
   if (!isKey(op.key)) return "keyBytes";
   if (op.value.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (op.ignoreValue && op.value.length > 0) return "malformed";
+  return checkLease(op, op.ignoreLease);
+}
+
+function checkLease(op: TxnPut | TxnIncrement, ignoreLease: boolean): RefusalCode | undefined {
   if (op.lease !== undefined && canonicalLease(op.lease) === undefined) return "leaseId";
   if (op.ttlMs !== undefined && !isTtl(op.ttlMs)) return "ttlMs";
-  const leases = Number(op.lease !== undefined) + Number(op.ttlMs !== undefined) + Number(op.ignoreLease);
+  const leases = Number(op.lease !== undefined) + Number(op.ttlMs !== undefined) + Number(ignoreLease);
   return leases > 1 ? "leaseAndTtl" : undefined;
 }
 
@@ -138,7 +149,7 @@ function writesOf(ops: readonly TxnCommandOp[]): Writes | undefined {
   const deletions: DeletionOf[] = [];
   for (let item = 0; item < ops.length; item++) {
     const op = ops[item]!;
-    if (op.kind === "put") {
+    if (op.kind === "put" || op.kind === "increment") {
       puts.push({ key: op.key, item });
     } else if (op.kind === "delete") {
       deletions.push({ interval: isOneKey(op.where) ? intervalOf(op.where) : op.where, item });

@@ -15,6 +15,7 @@
  *   range    u32 keyBytes | u32 endBytes | f64 limit | f64 revision
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
+ *   increment  as a put, whose value is the amount as f64
  *
  * This file only decides whether the bytes are a transaction. checkTxn() decides whether the
  * transaction may be applied.
@@ -22,7 +23,8 @@
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitOf, type RefusalCode } from "../refusals.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
-import { FLAG_IGNORE_LEASE, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_NO_END, FLAG_PREV_KV, FLAG_TTL } from "./command.ts";
+import { FEATURE_LEVEL } from "../../levels.ts";
+import { AMOUNT_BYTES, FLAG_IGNORE_LEASE, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_NO_END, FLAG_PREV_KV, FLAG_TTL } from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-check.ts";
@@ -34,6 +36,8 @@ import {
   type TxnCommand,
   type TxnCompare,
   type TxnCommandOp,
+  type TxnIncrement,
+  type TxnPut,
 } from "./txn-command.ts";
 
 /**
@@ -50,6 +54,7 @@ export const KIND_DELETE = 2;
 export const KIND_GET = 3;
 export const KIND_RANGE = 4;
 export const KIND_TXN = 5;
+export const KIND_INCREMENT = 6;
 
 /** Set on comparisons, deletions and ranges that are about an interval and not one key. */
 const FLAG_INTERVAL = 2;
@@ -122,25 +127,15 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
   writer.u32(0);
   switch (op.kind) {
     case "put": {
-      const lease = op.lease === undefined ? undefined : canonicalLease(op.lease);
-      const flags =
-        (op.prevKv ? FLAG_PREV_KV : 0) |
-        (op.ttlMs === undefined ? 0 : FLAG_TTL) |
-        (lease === undefined ? 0 : FLAG_COMMAND_LEASE) |
-        (op.ignoreValue ? FLAG_IGNORE_VALUE : 0) |
-        (op.ignoreLease ? FLAG_IGNORE_LEASE : 0);
-      writer.u32(KIND_PUT | (flags << 8));
-      writer.u32(op.key.length);
-      writer.u32(op.value.length);
-      if (op.ttlMs !== undefined) writer.f64(op.ttlMs);
-      if (lease !== undefined) {
-        writer.u32(leaseHigh(lease));
-        writer.u32(leaseLow(lease));
-      }
-      writer.raw(op.key);
+      const flags = (op.prevKv ? FLAG_PREV_KV : 0) | (op.ignoreValue ? FLAG_IGNORE_VALUE : 0) | (op.ignoreLease ? FLAG_IGNORE_LEASE : 0);
+      writeUpToValue(writer, op, flags);
       writer.raw(op.value);
       break;
     }
+    case "increment":
+      writeUpToValue(writer, op, 0);
+      writer.f64(op.by);
+      break;
     case "delete": {
       const { where } = op;
       const oneKey = isOneKey(where);
@@ -167,6 +162,21 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
       writeTxn(writer, op.txn);
   }
   writer.setU32(start, writer.length - start);
+}
+
+/** Writes what a put and an increment have in common, which is everything before the value. */
+function writeUpToValue(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags: number): void {
+  const lease = op.lease === undefined ? undefined : canonicalLease(op.lease);
+  const flags = ownFlags | (op.ttlMs === undefined ? 0 : FLAG_TTL) | (lease === undefined ? 0 : FLAG_COMMAND_LEASE);
+  writer.u32((op.kind === "put" ? KIND_PUT : KIND_INCREMENT) | (flags << 8));
+  writer.u32(op.key.length);
+  writer.u32(op.kind === "put" ? op.value.length : AMOUNT_BYTES);
+  if (op.ttlMs !== undefined) writer.f64(op.ttlMs);
+  if (lease !== undefined) {
+    writer.u32(leaseHigh(lease));
+    writer.u32(leaseLow(lease));
+  }
+  writer.raw(op.key);
 }
 
 function writeRange(writer: ByteWriter, request: RangeRequest): void {
@@ -202,7 +212,7 @@ function upperBound(revision: number | undefined): number {
  * if the bytes are not a transaction. It never throws.
  */
 export function readTxn(bytes: Uint8Array): TxnCommand | RefusalCode {
-  return new TxnReader().read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
+  return new TxnReader().read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length, FEATURE_LEVEL);
 }
 
 /**
@@ -215,12 +225,14 @@ export class TxnReader {
   #view: DataView = NO_VIEW;
   #at = 0;
   #total = 0;
+  #featureLevel = 1;
 
   /**
    * Reads the transaction that fills the bytes from `at` to `end`. `view` covers all of `bytes`.
    * Returns the transaction, whose parts are views, or the reason why there is none.
    */
-  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RefusalCode {
+  read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RefusalCode {
+    this.#featureLevel = featureLevel;
     this.#bytes = bytes;
     this.#view = view;
     this.#at = at;
@@ -325,6 +337,8 @@ export class TxnReader {
     switch (this.#view.getUint8(at + 4)) {
       case KIND_PUT:
         return this.#put(body, end, flags);
+      case KIND_INCREMENT:
+        return this.#featureLevel >= 2 ? this.#increment(body, end, flags) : undefined;
       case KIND_DELETE:
         return this.#delete(body, end, flags);
       case KIND_GET: {
@@ -344,7 +358,14 @@ export class TxnReader {
     }
   }
 
-  #put(body: number, end: number, flags: number): TxnCommandOp | undefined {
+  #increment(body: number, end: number, flags: number): TxnIncrement | undefined {
+    const put = (flags & ~(FLAG_TTL | FLAG_COMMAND_LEASE)) === 0 ? this.#put(body, end, flags) : undefined;
+    if (put?.value.length !== AMOUNT_BYTES) return undefined;
+    const by = this.#view.getFloat64(end - AMOUNT_BYTES, true);
+    return { kind: "increment", key: put.key, by, lease: put.lease, ttlMs: put.ttlMs };
+  }
+
+  #put(body: number, end: number, flags: number): TxnPut | undefined {
     const view = this.#view;
     const bytes = this.#bytes;
     const hasTtl = (flags & FLAG_TTL) !== 0;

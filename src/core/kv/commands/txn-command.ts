@@ -47,11 +47,20 @@ export interface TxnPut {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly lease: string | undefined;
-  /** At most one put of a transaction has a time to live. */
+  /** At feature level 1, at most one put of a transaction has a time to live. */
   readonly ttlMs: number | undefined;
   readonly ignoreValue: boolean;
   readonly ignoreLease: boolean;
   readonly prevKv: boolean;
+}
+
+/** Adds to a counter. `lease` and `ttlMs` are used only if it creates the key. */
+export interface TxnIncrement {
+  readonly kind: "increment";
+  readonly key: Uint8Array;
+  readonly by: number;
+  readonly lease: string | undefined;
+  readonly ttlMs: number | undefined;
 }
 
 /** Deletes one key or an interval. */
@@ -83,7 +92,7 @@ export interface TxnNested {
   readonly txn: TxnCommand;
 }
 
-export type TxnCommandOp = TxnPut | TxnDelete | TxnGet | TxnRange | TxnNested;
+export type TxnCommandOp = TxnPut | TxnIncrement | TxnDelete | TxnGet | TxnRange | TxnNested;
 
 /** Runs the operations of `success` if every comparison holds, else those of `failure`. */
 export interface TxnCommand {

@@ -34,6 +34,7 @@ import {
   OP_DELETE_RANGE,
   OP_FREE_HISTORY,
   OP_HISTORY_LIMITS,
+  OP_INCREMENT,
   OP_LEASE_GRANT,
   OP_LEASE_RENEW,
   OP_LEASE_REVOKE,
@@ -46,6 +47,7 @@ import {
 import { readNoSpace } from "../commands/no-space.ts";
 import { areHistoryLimits, HISTORY_LIMITS, type HistoryLimits } from "../table/history-ledger.ts";
 import { HashReading } from "../reads/hash.ts";
+import { counterBytes, counterSum } from "./counter.ts";
 import { LeaseChanges } from "./lease-changes.ts";
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
 import { leaseOfCommand, wordsOfCommand } from "../table/lease-id.ts";
@@ -547,6 +549,9 @@ export class KvMachine {
       case OP_TXN:
         this.#beginTxn(entry, command);
         break;
+      case OP_INCREMENT:
+        this.#increment(entry, command);
+        break;
       case OP_COMPACT:
         this.#compact(commands.number(0));
         break;
@@ -609,17 +614,8 @@ export class KvMachine {
       this.#refuse(full, undefined);
       return;
     }
-    let lease: string | undefined = undefined;
-    if ((commands.flags & FLAG_COMMAND_LEASE) !== 0) {
-      lease = commands.lease!;
-      if (!data.leases.isLive(lease, this.#clock)) {
-        this.#refuse("leaseNotFound", lease);
-        return;
-      }
-    } else if ((commands.flags & FLAG_TTL) !== 0) {
-      lease = leaseOfCommand(entry.index, command);
-      if (!this.#addLease(lease, commands.ttlMs, LEASE_OF_PUT)) return;
-    }
+    let lease = this.#wantedLease(entry, command);
+    if (lease === false) return;
     if ((keeps & FLAG_IGNORE_LEASE) !== 0) lease = this.table.lease(kept);
     // The value that stays is copied, because a view of it would not be valid after the change.
     const value = (keeps & FLAG_IGNORE_VALUE) !== 0 ? this.table.value(kept).slice() : commands.value();
@@ -630,9 +626,42 @@ export class KvMachine {
     else this.#resultWriter.compareAndSwap(commands.op, this.#currentRevision, true);
   }
 
+  /** Runs an increment. A key that exists stays on its lease, so its time is not extended. */
+  #increment(entry: MachineEntry, command: number): void {
+    const { data, table } = this;
+    const key = this.#commands.key();
+    const by = this.#commands.number(0);
+    const before = data.live(key);
+    const sum = Number.isSafeInteger(by) ? counterSum(table, before, by) : "malformed";
+    if (typeof sum === "string") return this.#refuse(sum, undefined);
+    const value = counterBytes(sum);
+    const full = data.refusal(key, value.length);
+    if (full !== undefined) return this.#refuse(full, undefined);
+    const lease = before === 0 ? this.#wantedLease(entry, command) : table.lease(before);
+    if (lease === false) return;
+    data.put(key, value, ++this.#currentRevision, lease);
+    if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);
+  }
+
+  /**
+   * Returns the lease that the command names, or makes one for its time to live. If it cannot be
+   * had, this refuses the command and returns false.
+   */
+  #wantedLease(entry: MachineEntry, command: number): string | undefined | false {
+    const commands = this.#commands;
+    if ((commands.flags & FLAG_COMMAND_LEASE) !== 0) {
+      if (this.data.leases.isLive(commands.lease!, this.#clock)) return commands.lease;
+      this.#refuse("leaseNotFound", commands.lease);
+      return false;
+    }
+    if ((commands.flags & FLAG_TTL) === 0) return undefined;
+    const lease = leaseOfCommand(entry.index, command);
+    return this.#addLease(lease, commands.ttlMs, LEASE_OF_PUT) && lease;
+  }
+
   #beginTxn(entry: MachineEntry, command: number): void {
     const txn = this.#commands.txn(this.#txnReader);
-    const fault = typeof txn === "string" ? txn : checkTxn(txn, TXN_OPS_CEILING);
+    const fault = typeof txn === "string" ? txn : checkTxn(txn, TXN_OPS_CEILING, entry.featureLevel);
     if (fault !== undefined || typeof txn === "string") {
       this.#refuse(fault ?? "malformed", undefined);
       return;

@@ -21,8 +21,9 @@ import { RangeReading } from "../reads/range.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { RevisionedData } from "../state/state.ts";
 import type { RecordRef, TableCursor } from "../table/table.ts";
-import { KIND_DELETE, KIND_GET, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
-import { isOneKey, type TxnCommand, type TxnDelete, type TxnCommandOp, type TxnPut } from "../commands/txn-command.ts";
+import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
+import { isOneKey, type TxnCommand, type TxnDelete, type TxnCommandOp, type TxnIncrement, type TxnPut } from "../commands/txn-command.ts";
+import { counterBytes, counterSum } from "./counter.ts";
 import { TxnPlanning, type PlannedTxn } from "./txn-plan.ts";
 import { TxnWeight } from "./txn-weight.ts";
 import { ANSWER_MORE, ANSWER_SUCCEEDED, closeAnswer, openAnswer } from "../results/txn-result.ts";
@@ -38,8 +39,8 @@ export interface TxnGround {
   /** The reading of the lease clock. */
   readonly clockMs: number;
   /**
-   * The place of the transaction in the log. It is the id of the lease that a put with a time to
-   * live makes.
+   * The place of the transaction in the log. The leases that puts with a time to live make get
+   * their ids from it.
    */
   readonly index: number;
   readonly command: number;
@@ -119,6 +120,8 @@ export class TxnRun {
   #bytes = 0;
   #keeping = 0;
   #leases: LeaseTerms[] | undefined = undefined;
+  /** How many puts with a time to live the present phase has passed. */
+  #ownLeases = 0;
   /** The extra cost of the present operation, in records. */
   #cost = 0;
   #deleting: TableCursor | undefined = undefined;
@@ -196,6 +199,7 @@ export class TxnRun {
 
   #begin(phase: TxnPhase): void {
     this.#phase = phase;
+    this.#ownLeases = 0;
     const { root } = this.#planning;
     this.#frames = [{ plan: root, at: 0, nested: 0, answerAt: -1 }];
     if (phase === "run") this.#answers?.u32(root.ops.length);
@@ -211,9 +215,28 @@ export class TxnRun {
     }
     frame.at++;
     if (op.kind === "txn") this.#enter(frame);
+    else if (op.kind === "increment") this.#increment(op);
     else if (this.#phase === "check") this.#check(op);
     else if (this.#phase === "room") this.#measure(op);
     else this.#run(op);
+  }
+
+  /**
+   * Treats an increment as the put of its sum. Each phase finds the same sum, because no other
+   * operation of the path writes this key.
+   */
+  #increment({ key, by, lease, ttlMs }: TxnIncrement): void {
+    const { data } = this.#ground;
+    const before = data.live(key);
+    const sum = counterSum(data.table, before, by);
+    if (typeof sum === "string") return this.#refuse(sum);
+    const terms = before === 0 ? { lease, ttlMs, ignoreLease: false } : { lease: undefined, ttlMs: undefined, ignoreLease: true };
+    const put: TxnPut = { kind: "put", key, value: counterBytes(sum), ignoreValue: false, prevKv: false, ...terms };
+    if (this.#phase === "check") return this.#checkPut(put);
+    if (this.#phase === "room") return this.#measure(put);
+    this.#write(put);
+    this.#openAnswer(KIND_INCREMENT);
+    this.#closeAnswer(0, sum);
   }
 
   #enter(frame: OpenTxn): void {
@@ -291,9 +314,9 @@ export class TxnRun {
       this.#leases ??= [];
       this.#leases.push({ id: op.lease, ttlMs: data.leases.ttlOf(op.lease)!, dueMs: data.leases.dueOf(op.lease)! });
     } else if (op.ttlMs !== undefined) {
-      const leaseId = this.#leaseId();
+      const leaseId = this.#nextLeaseId();
       if (data.leases.has(leaseId)) return this.#refuse("leaseExists", leaseId);
-      if (data.leases.count >= LEASES_MAX) return this.#refuse("leasesMax");
+      if (data.leases.count + this.#ownLeases > LEASES_MAX) return this.#refuse("leasesMax");
     }
   }
 
@@ -323,11 +346,20 @@ export class TxnRun {
         return this.#get(op.key);
       case "range":
         return this.#beginRange(op.request);
+      case "increment":
       case "txn":
     }
   }
 
   #put(op: TxnPut): void {
+    const replaced = this.#write(op);
+    this.#openAnswer(KIND_PUT);
+    if (op.prevKv && replaced !== 0) this.#answerKv(replaced);
+    this.#closeAnswer(0, 0);
+  }
+
+  /** Returns the record that the put has replaced, or 0. */
+  #write(op: TxnPut): RecordRef {
     const { data, revision, clockMs } = this.#ground;
     const { table, leases } = data;
     const before = op.ignoreValue || op.ignoreLease ? data.live(op.key) : 0;
@@ -336,7 +368,7 @@ export class TxnRun {
     let lease = op.ignoreLease ? table.lease(before) : op.lease;
     if (op.lease !== undefined) this.#keepLease(op.lease);
     if (op.ttlMs !== undefined) {
-      lease = this.#leaseId();
+      lease = this.#nextLeaseId();
       leases.add({ id: lease, ttlMs: op.ttlMs, dueMs: dueAfter(clockMs, op.ttlMs), kind: LEASE_OF_PUT });
     }
     if (op.ignoreValue) {
@@ -345,13 +377,11 @@ export class TxnRun {
     }
     const replaced = data.put(op.key, value, revision + 1, lease);
     this.changed = true;
-    this.#openAnswer(KIND_PUT);
-    if (op.prevKv && replaced !== 0) this.#answerKv(replaced);
-    this.#closeAnswer(0, 0);
+    return replaced;
   }
 
-  #leaseId(): string {
-    return leaseOfCommand(this.#ground.index, this.#ground.command);
+  #nextLeaseId(): string {
+    return leaseOfCommand(this.#ground.index, this.#ground.command, this.#ownLeases++);
   }
 
   /**

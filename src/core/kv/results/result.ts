@@ -7,6 +7,7 @@
  *   put              [kv before]
  *   deletion         f64 deleted | u32 kvs | kv before ...
  *   compareAndSwap   nothing: a flag says whether it succeeded
+ *   increment        f64 the new number
  *   lease renewal    u32 leases | f64 ttlMs ...    in the order asked; 0: the lease does not exist
  *   lease grant, lease revocation   nothing
  *   transaction      the answers of its operations (txn-result.ts);
@@ -23,7 +24,16 @@
 import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
 import { limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
 import { ByteWriter } from "../../bytes.ts";
-import { OP_DELETE_KEY, OP_DELETE_RANGE, OP_LEASE_RENEW, OP_NO_SPACE, OP_PUT, OP_SESSION_OPEN, OP_TXN } from "../commands/command.ts";
+import {
+  OP_DELETE_KEY,
+  OP_DELETE_RANGE,
+  OP_INCREMENT,
+  OP_LEASE_RENEW,
+  OP_NO_SPACE,
+  OP_PUT,
+  OP_SESSION_OPEN,
+  OP_TXN,
+} from "../commands/command.ts";
 import { shortageOf, type NoSpace } from "../commands/no-space.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { decodeKv, writeKv, type UnpackedKv } from "../table/packed-kv.ts";
@@ -148,6 +158,12 @@ export class ResultWriter {
     this.#open(OP_PUT, 0);
     if (before !== 0) this.addPrevious(table, before);
     this.#close(revision, this.#kvs > 0 ? FLAG_RESULT_PREV_KV : 0);
+  }
+
+  increment(revision: number, counter: number): void {
+    this.#open(OP_INCREMENT, 0);
+    this.#writer.f64(counter);
+    this.#close(revision, 0);
   }
 
   compareAndSwap(op: number, revision: number, succeeded: boolean): void {
@@ -331,6 +347,11 @@ export class ResultReader {
   get session(): { readonly high: number; readonly low: number } | undefined {
     if (this.op !== OP_SESSION_OPEN || this.refusal !== undefined) return undefined;
     return { high: this.#view.getUint32(this.#kvsAt, true), low: this.#view.getUint32(this.#kvsAt + 4, true) };
+  }
+
+  /** The number that an increment has left in its key. */
+  get counter(): number {
+    return this.op === OP_INCREMENT && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
   }
 
   /** The number of leases that a renewal named. */

@@ -9,7 +9,7 @@
  * a range. For a nested transaction they are answers. `number` is how many keys a deletion
  * removed, or how many a range has in total. `revision` is that of the data after the operation:
  * the old one before the transaction's first change, and from then on the one that the transaction
- * makes.
+ * makes. For an increment, `number` is the new value of the counter.
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
@@ -55,7 +55,7 @@ export class TxnAnswerReader {
    */
   items = 0;
   revision = 0;
-  /** The number of keys that a deletion removed, or that a range has in total. */
+  /** The number of keys that a deletion removed or that a range has, or a counter's new value. */
   number = 0;
   more = false;
   succeeded = false;

@@ -33,10 +33,14 @@ export function leaseFromWords(high: number, low: number): string | undefined {
  * Returns the id of a lease that a command makes for itself. It is the place of the command in the
  * log: 48 bits for the entry, 16 for the command in it. So the id is equal on all members and is
  * never given twice.
+ *
+ * A transaction may make several leases. `nth` counts them from 0, and changes the 14 bits below
+ * the sign. Such an id can come again after 2 ** 33 entries. If its lease still lives then, the
+ * later command is refused, as it is for an id that a client has chosen.
  */
-export function leaseOfCommand(index: number, command: number): string {
+export function leaseOfCommand(index: number, command: number, nth = 0): string {
   const { high, low } = wordsOfCommand(index, command);
-  return leaseFromWords(high, low)!;
+  return leaseFromWords((high ^ (nth << 17)) >>> 0, low)!;
 }
 
 /**

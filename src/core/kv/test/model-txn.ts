@@ -36,7 +36,16 @@ export interface ModelRangeOptions {
   readonly maxCreateRevision?: number | undefined;
 }
 
+export interface ModelIncrement {
+  readonly op: "increment";
+  readonly key: string;
+  readonly by: number;
+  readonly lease?: string;
+  readonly ttlMs?: number;
+}
+
 export type ModelOp =
+  | ModelIncrement
   | {
       readonly op: "put";
       readonly key: string;
@@ -92,6 +101,7 @@ function pathsOf(txn: ModelTxn): Write[][] {
     let paths: Write[][] = [[]];
     for (const op of ops) {
       if (op.op === "put" || op.op === "delete") paths = paths.map((path) => [...path, op]);
+      else if (op.op === "increment") paths = paths.map((path) => [...path, { op: "put", key: op.key, value: "" }]);
       else if (op.op === "txn") paths = paths.flatMap((path) => pathsOf(op.txn).map((inner) => [...path, ...inner]));
     }
     return paths;
@@ -170,6 +180,20 @@ function opsOf(path: Path): ModelOp[] {
   return path.steps.flatMap(({ op, nested }) => (nested === undefined ? [op] : opsOf(nested)));
 }
 
+/** Returns the put that an increment amounts to, or the reason why it is refused. */
+function putOf(
+  op: ModelOp & { readonly op: "put" | "increment" },
+  state: ReadonlyMap<string, ModelKv>,
+): (ModelOp & { readonly op: "put" }) | string {
+  if (op.op === "put") return op;
+  const before = state.get(op.key)?.value;
+  if (before === undefined) return { ...op, op: "put", value: String(op.by) };
+  if (!/^-?\d{1,16}$/.test(before)) return "notCounter";
+  const sum = BigInt(before) + BigInt(op.by);
+  if ([BigInt(before), sum].some((number) => number >= 2n ** 53n || number <= -(2n ** 53n))) return "counterRange";
+  return { op: "put", key: op.key, value: String(sum), keep: "lease" };
+}
+
 /** Runs the transaction or refuses it. */
 export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnResult {
   const refused = (refusal: string, max = 0): ModelTxnResult => ({ refusal, max, succeeded: false, answers: [] });
@@ -177,11 +201,16 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
   const { revision, state } = model;
   const path = pathOf(txn, state);
   // Errors of puts are reported first, whatever the order of the operations.
-  for (const op of opsOf(path)) {
-    if (op.op !== "put") continue;
+  const ownLeases: string[] = [];
+  for (const given of opsOf(path)) {
+    if (given.op !== "put" && given.op !== "increment") continue;
+    const op = putOf(given, state);
+    if (typeof op === "string") return refused(op);
     if (op.keep !== undefined && !state.has(op.key)) return refused("keyNotFound");
     if (op.lease !== undefined && (model.lease(op.lease)?.dueMs ?? 0) <= model.clockMs) return refused("leaseNotFound");
-    if (op.ttlMs !== undefined && model.lease(leaseId) !== undefined) return refused("leaseExists");
+    if (op.ttlMs === undefined) continue;
+    ownLeases.push((BigInt(`0x${leaseId}`) ^ (BigInt(ownLeases.length) << 49n)).toString(16).padStart(16, "0"));
+    if (model.lease(ownLeases.at(-1)!) !== undefined) return refused("leaseExists");
   }
   for (const op of opsOf(path)) {
     if (op.op !== "range" || op.revision === undefined) continue;
@@ -197,15 +226,21 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
   const go = (each: Path): void => {
     for (const { op, nested } of each.steps) {
       switch (op.op) {
+        case "increment":
         case "put": {
+          const put = putOf(op, state) as ModelOp & { readonly op: "put" };
           const before = work.get(op.key);
-          if (op.ttlMs !== undefined) model.leases.push({ id: leaseId, ttlMs: op.ttlMs, dueMs: model.clockMs + op.ttlMs, ofPut: true });
-          const value = op.keep === "value" || op.keep === "both" ? before!.value : op.value;
-          const lease = op.keep === "lease" || op.keep === "both" ? before!.lease : op.ttlMs === undefined ? op.lease : leaseId;
+          let lease = put.keep === "lease" || put.keep === "both" ? before!.lease : put.lease;
+          if (put.ttlMs !== undefined) {
+            lease = ownLeases.shift()!;
+            model.leases.push({ id: lease, ttlMs: put.ttlMs, dueMs: model.clockMs + put.ttlMs, ofPut: true });
+          }
+          const value = put.keep === "value" || put.keep === "both" ? before!.value : put.value;
           const createRevision = before?.createRevision ?? revision + 1;
           work.set(op.key, { key: op.key, value, lease, createRevision, modRevision: revision + 1, version: (before?.version ?? 0) + 1 });
           changes.push({ key: op.key, put: { value, lease }, cause: undefined });
-          answer("put", { kvs: op.prevKv === true && before !== undefined ? [before] : [] });
+          if (op.op === "increment") answer("increment", { number: Number(value) });
+          else answer("put", { kvs: op.prevKv === true && before !== undefined ? [before] : [] });
           break;
         }
         case "delete": {

@@ -5,7 +5,7 @@
  */
 import type { KeyInterval } from "../../bytes.ts";
 import { ModelSessions, sessionId, type EntrySession, type SessionCommand } from "./model-sessions.ts";
-import { runTxn, type ModelAnswer, type ModelTxn } from "./model-txn.ts";
+import { runTxn, type ModelAnswer, type ModelIncrement, type ModelTxn } from "./model-txn.ts";
 
 export interface ModelKv {
   readonly key: string;
@@ -49,6 +49,7 @@ export type ModelCommand =
   | { readonly op: "grant"; readonly lease: string; readonly ttlMs: number }
   | { readonly op: "renew"; readonly leases: readonly string[] }
   | { readonly op: "revoke"; readonly lease: string }
+  | ModelIncrement
   | SessionCommand;
 
 export interface ModelLease {
@@ -65,6 +66,8 @@ export interface ModelResult {
   readonly succeeded: boolean;
   readonly deleted: number;
   readonly prevKvs: readonly ModelKv[];
+  /** For an increment: the new number. */
+  readonly counter: number;
   /** For a renewal: the times to live, 0 for a lease that does not exist. */
   readonly renewed: readonly number[];
   /** For a transaction: the answers of its operations. */
@@ -83,7 +86,7 @@ export function intervalOf(start: string, end: string | undefined): KeyInterval 
   return { start: bytesOf(start), end: end === undefined ? undefined : bytesOf(end) };
 }
 
-const NO_RESULT = { refusal: undefined, succeeded: false, deleted: 0, prevKvs: [], renewed: [], answers: [] };
+const NO_RESULT = { refusal: undefined, succeeded: false, deleted: 0, counter: 0, prevKvs: [], renewed: [], answers: [] };
 
 export class Model {
   revision = 1;
@@ -152,6 +155,10 @@ export class Model {
       }
       const id = sessionId(known, command.nth);
       return { ...result, refusal: sessions.close(id) ? undefined : "sessionGone", revision };
+    }
+    if (command.op === "increment") {
+      const alone = this.#runTxn(index, at, { op: "txn", txn: { compare: [], success: [command], failure: [] } }, result);
+      return { ...result, refusal: alone.refusal, revision: alone.revision, counter: alone.answers[0]?.number ?? 0 };
     }
     if (command.op === "txn" || command.op === "compact" || command.op === "limitHistory") return this.#runTxn(index, at, command, result);
     if (command.op === "grant" || command.op === "renew" || command.op === "revoke") return this.#runLease(command, result);

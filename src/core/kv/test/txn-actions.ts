@@ -10,7 +10,7 @@ import type { UnpackedKv } from "../table/packed-kv.ts";
 import { KIND_TXN, packTxn, writeTxn } from "../commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../commands/txn-command.ts";
 import type { ResultReader } from "../results/result.ts";
-import type { ModelAnswer, ModelCompare, ModelOp, ModelTxn, ModelWhere } from "./model-txn.ts";
+import type { ModelAnswer, ModelCompare, ModelIncrement, ModelOp, ModelTxn, ModelWhere } from "./model-txn.ts";
 import { bytesOf, intervalOf, type ModelKv } from "./model.ts";
 
 /** Returns the same transaction in the machine's form. */
@@ -43,6 +43,8 @@ export function realTxn(txn: ModelTxn): TxnCommand {
           prevKv,
         };
       }
+      case "increment":
+        return { kind: "increment", key: bytesOf(op.key), by: op.by, lease: op.lease, ttlMs: op.ttlMs };
       case "delete":
         return { kind: "delete", where: where(op), prevKv: op.prevKv ?? false };
       case "get":
@@ -73,7 +75,7 @@ export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
   }
 }
 
-const KINDS = ["", "put", "delete", "get", "range", "txn"];
+const KINDS = ["", "put", "delete", "get", "range", "txn", "increment"];
 
 /** Returns the answers of a result in the model's form. */
 export function answersOf(results: ResultReader, plain: (kv: UnpackedKv) => ModelKv): ModelAnswer[] {
@@ -151,7 +153,18 @@ const read: fc.Arbitrary<ModelOp> = fc.oneof(
     .map(([range, rest]) => ({ op: "range" as const, ...range, ...rest })),
 );
 
+const ttlMs: fc.Arbitrary<number> = fc.integer({ min: 1, max: 40 });
+const by: fc.Arbitrary<number> = fc.constantFrom(1, 1, 0, -3, 99, Number.MAX_SAFE_INTEGER, Number.MIN_SAFE_INTEGER);
+
+export const increment: fc.Arbitrary<ModelIncrement> = fc.oneof(
+  fc.record({ op: fc.constant("increment" as const), key, by }),
+  fc.record({ op: fc.constant("increment" as const), key, by, ttlMs }),
+  fc.record({ op: fc.constant("increment" as const), key, by, lease }),
+);
+
 const write: fc.Arbitrary<ModelOp> = fc.oneof(
+  { weight: 1, arbitrary: increment },
+  { weight: 2, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, ttlMs }) },
   { weight: 4, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, prevKv: fc.boolean() }) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, lease }) },
   {
@@ -166,15 +179,6 @@ const write: fc.Arbitrary<ModelOp> = fc.oneof(
   { weight: 2, arbitrary: fc.tuple(where, fc.boolean()).map(([target, prevKv]) => ({ op: "delete" as const, ...target, prevKv })) },
 );
 
-/**
- * In some transactions, one put has a time to live. More than one would be refused as malformed.
- */
-const withTtl = (txn: ModelTxn, ttlMs: number | undefined): ModelTxn => {
-  const at = txn.success.findIndex((op) => op.op === "put" && op.lease === undefined && op.keep === undefined);
-  if (ttlMs === undefined || at < 0) return txn;
-  return { ...txn, success: txn.success.map((op, place) => (place === at ? ({ ...op, ttlMs } as ModelOp) : op)) };
-};
-
 const { txn: anyTxn } = fc.letrec<{ txn: ModelTxn; ops: ModelOp[] }>((tie) => ({
   ops: fc.array(
     fc.oneof(
@@ -188,9 +192,7 @@ const { txn: anyTxn } = fc.letrec<{ txn: ModelTxn; ops: ModelOp[] }>((tie) => ({
   txn: fc.record({ compare: fc.array(compare, { maxLength: 2 }), success: tie("ops"), failure: tie("ops") }),
 }));
 
-export const txn: fc.Arbitrary<ModelTxn> = fc
-  .tuple(anyTxn, fc.option(fc.integer({ min: 1, max: 40 }), { nil: undefined, freq: 1 }))
-  .map(([one, ttlMs]) => withTtl(one, ttlMs));
+export const txn: fc.Arbitrary<ModelTxn> = anyTxn;
 
 export const readOnlyTxn: fc.Arbitrary<ModelTxn> = fc.record({
   compare: fc.array(compare, { maxLength: 2 }),

@@ -7,6 +7,7 @@ import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
+import { FEATURE_LEVEL } from "../../levels.ts";
 import { CommandBatch, OP_TXN } from "../commands/command.ts";
 import { ByteWriter } from "../../bytes.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
@@ -25,7 +26,7 @@ import type { PartBounds } from "../watches/cohort.ts";
 import { sessionId, type EntrySession, type PlainCommand } from "./model-sessions.ts";
 import { runTxn, type ModelTxn } from "./model-txn.ts";
 import { bytesOf, intervalOf, Model, textOf, type ModelCommand, type ModelEvent, type ModelKv } from "./model.ts";
-import { answersOf, appendTxn, readOnlyTxn, realTxn, txn } from "./txn-actions.ts";
+import { answersOf, appendTxn, increment, readOnlyTxn, realTxn, txn } from "./txn-actions.ts";
 
 export interface WorldOptions {
   readonly createTable: () => Table;
@@ -206,7 +207,7 @@ export class World {
     for (const result of expected) {
       assert.equal(reader.next(), true);
       const prevKvs = reader.prevKvs().map(plain);
-      const { refusal, revision, succeeded, deleted } = reader;
+      const { refusal, revision, succeeded, deleted, counter } = reader;
       if (refusal?.code === "answerNotKept") {
         assert.deepEqual(
           [result.refusal, revision, refusal.max],
@@ -217,7 +218,7 @@ export class World {
       }
       const answers = reader.op === OP_TXN && refusal === undefined ? answersOf(reader, plain) : [];
       const renewed = Array.from({ length: reader.renewals }, (_, at) => reader.renewedTtlMs(at));
-      assert.deepEqual({ refusal: refusal?.code, revision, succeeded, deleted, prevKvs, renewed, answers }, result, "result");
+      assert.deepEqual({ refusal: refusal?.code, revision, succeeded, deleted, counter, prevKvs, renewed, answers }, result, "result");
     }
     assert.equal(reader.next(), false);
     this.#checkAll(this.machine.revision);
@@ -252,7 +253,7 @@ export class World {
       index,
       term: 1,
       clockMs: this.model.clockMs + passMs,
-      featureLevel: 1,
+      featureLevel: FEATURE_LEVEL,
       commands: packed.take(),
       count: commands.length,
       session,
@@ -605,6 +606,9 @@ function append(batch: CommandBatch, command: PlainCommand): void {
     case "put":
       batch.put(bytesOf(command.key), bytesOf(command.value), command);
       break;
+    case "increment":
+      batch.increment(bytesOf(command.key), command.by, command);
+      break;
     case "deleteKey":
       batch.deleteKey(bytesOf(command.key), command);
       break;
@@ -706,6 +710,7 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
   { weight: 2, arbitrary: fc.record({ op: fc.constant("renew" as const), leases: fc.array(lease, { minLength: 1, maxLength: 8 }) }) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("revoke" as const), lease }) },
   { weight: 6, arbitrary: txn.map((one) => ({ op: "txn" as const, txn: one })) },
+  { weight: 3, arbitrary: increment },
   { weight: 1, arbitrary: takingOver.map((one) => ({ op: "txn" as const, txn: one })) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, ignoreLease: fc.constant(true) }) },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("compact" as const), revision: fc.integer({ min: 0, max: 40 }) }) },

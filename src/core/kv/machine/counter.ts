@@ -1,0 +1,41 @@
+/**
+ * Counters are whole numbers that are stored as decimal text, such as "42" or "-7". So every client
+ * can read and set them. They stay within the safe integers, where a sum is exact.
+ */
+import type { RecordRef, Table } from "../table/table.ts";
+
+const MINUS = 0x2d;
+const ZERO = 0x30;
+/** The largest safe integer has this many digits. */
+const DIGITS_MAX = 16;
+
+/**
+ * Returns the number of a live record plus `by`, or the reason why there is no such sum. The record
+ * 0 stands for a missing key, which counts as 0.
+ */
+export function counterSum(table: Table, ref: RecordRef, by: number): number | "notCounter" | "counterRange" {
+  const before = ref === 0 ? 0 : readCounter(table.value(ref));
+  if (before === undefined) return "notCounter";
+  return Number.isSafeInteger(before) && Number.isSafeInteger(before + by) ? before + by : "counterRange";
+}
+
+/** Returns the value that stands for a safe integer. */
+export function counterBytes(counter: number): Uint8Array {
+  const text = String(counter);
+  const bytes = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
+  return bytes;
+}
+
+function readCounter(value: Uint8Array): number | undefined {
+  const first = value[0] === MINUS ? 1 : 0;
+  if (value.length === first || value.length > first + DIGITS_MAX) return undefined;
+  let counter = 0;
+  for (let i = first; i < value.length; i++) {
+    const digit = value[i]! - ZERO;
+    if (digit < 0 || digit > 9) return undefined;
+    counter = counter * 10 + digit;
+  }
+  // A subtraction never gives the negative zero.
+  return first === 1 ? 0 - counter : counter;
+}
