@@ -116,16 +116,17 @@ export type OpResult<O> = O extends { readonly get: Key }
   ? KeyValue | undefined
   : O extends { readonly txn: infer T }
     ? TxnResult<BranchOf<T, "success">, BranchOf<T, "failure">>
-    : O extends { readonly increment: Key } ? number
-    : O extends { readonly put: Key }
-      ? PutResult
-      : O extends { readonly delete: Target }
-        ? DeleteResult
-        : O extends { readonly range: KeyRange; readonly keysOnly: true }
-          ? RangeResult<KeyMeta>
-          : O extends { readonly range: KeyRange }
-            ? RangeResult
-            : never;
+    : O extends { readonly increment: Key }
+      ? number
+      : O extends { readonly put: Key }
+        ? PutResult
+        : O extends { readonly delete: Target }
+          ? DeleteResult
+          : O extends { readonly range: KeyRange; readonly keysOnly: true }
+            ? RangeResult<KeyMeta>
+            : O extends { readonly range: KeyRange }
+              ? RangeResult
+              : never;
 
 type BranchOf<T, Branch extends "success" | "failure"> = T extends { readonly [B in Branch]: infer Ops extends readonly Op[] }
   ? Ops

@@ -8,6 +8,7 @@ import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { forgetAbort, onAbortOf } from "./abort-listeners.ts";
+import { failure } from "../caller-stack.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../checks.ts";
 import { packingError } from "./refusal-errors.ts";
 import type { Calls } from "./calls.ts";
@@ -118,9 +119,9 @@ export class EngineContext {
     isWrite: boolean,
     start: (resolve: (value: T) => void, reject: (error: EngineError) => void) => void,
   ): Promise<T> {
-    if (signal === undefined) return new Promise<T>(start);
-    return new Promise<T>((resolve, reject) => {
-      const onAbort = (): void => reject(aborted(signal, isWrite));
+    if (signal === undefined) return new Promise<T>((resolve) => start(resolve, (error) => resolve(failure(error))));
+    return new Promise<T>((resolve) => {
+      const onAbort = (): void => resolve(failure(aborted(signal, isWrite)));
       const settle = (): void => forgetAbort(signal, onAbort);
       start(
         (value) => {
@@ -129,7 +130,7 @@ export class EngineContext {
         },
         (error) => {
           settle();
-          reject(error);
+          resolve(failure(error));
         },
       );
       onAbortOf(signal, onAbort);
@@ -142,7 +143,7 @@ export class EngineContext {
     return new Promise<T>((resolve, reject) => {
       const onAbort = (): void => {
         this.calls.cancel(call);
-        reject(aborted(signal, isWrite));
+        resolve(failure(aborted(signal, isWrite)));
       };
       const settle = (): void => forgetAbort(signal, onAbort);
       reply.then(resolve, reject).finally(settle);

@@ -3,6 +3,7 @@
  * its reads of single keys as another. Other calls go one by one. Each batch gets one answer.
  * Every promise settles exactly once, whatever the node does.
  */
+import { failure } from "../caller-stack.ts";
 import { refusalError, tooMuch } from "./refusal-errors.ts";
 import { COMMANDS_MAX } from "../../core/kv/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -264,11 +265,11 @@ export class Calls {
   #ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
     this.#admit();
     const call = this.#nextCall++;
-    const reply = new Promise<FromNode & { readonly kind: K }>((resolve, reject) => {
+    const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
       this.#pending++;
       this.#addBatch(call, timeoutMs, 1, {
         isWrite,
-        fail: reject,
+        fail: (error) => resolve(failure(error)),
         succeed: (message) => resolve(message as FromNode & { readonly kind: K }),
       });
     });

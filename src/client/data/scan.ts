@@ -1,7 +1,9 @@
 /** A range that is read page by page as of one revision. At most one page is held. */
 import { aborted } from "../calls/call-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
-import { EngineError } from "../../errors.ts";
+import { asEngineError, EngineError } from "../../errors.ts";
+import { failure } from "../caller-stack.ts";
+import { copyOf } from "../calls/calls.ts";
 import type { KeyMeta, Revision, Scan } from "../kv.ts";
 import type { RangeReply } from "../calls/calls.ts";
 
@@ -38,8 +40,13 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
   }
 
   async ready(): Promise<{ readonly revision: Revision }> {
-    const { revision } = await this.#first;
+    const { revision } = await this.#firstPage();
     return { revision };
+  }
+
+  /** Several callers may wait for the first page, and each gets an error with its own stack. */
+  #firstPage(): Promise<RangeReply> {
+    return this.#first.catch((error: unknown) => failure(copyOf(asEngineError(error))));
   }
 
   close(): Promise<void> {
@@ -64,7 +71,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
   async *#pages(): AsyncGenerator<T, void> {
     const { limit, signal } = this.#source;
     try {
-      const first = await this.#first;
+      const first = await this.#firstPage();
       let reply = first;
       let left = limit === 0 ? Number.POSITIVE_INFINITY : limit;
       for (;;) {

@@ -8,6 +8,7 @@ import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/co
 import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
+import { failure } from "../caller-stack.ts";
 import { checkFlag, checkOptions, describeValue } from "../checks.ts";
 import { leaseIdOf, toBytes } from "../calls/arguments.ts";
 import { aborted, CALL_OPTIONS, namingLimit, type EngineContext } from "../calls/call-context.ts";
@@ -168,8 +169,7 @@ function notUpdated(timeoutMs: number): EngineError {
  */
 class TxnWaiter implements WriteWaiter {
   readonly promise: Promise<AnyTxnResult> = new Promise<AnyTxnResult>(capture);
-  readonly #resolve: (result: AnyTxnResult) => void = capturedResolve;
-  readonly reject: (error: EngineError) => void = capturedReject;
+  readonly #resolve: (result: AnyTxnResult | PromiseLike<never>) => void = capturedResolve;
   readonly #txn: TxnCommand;
   readonly #answerBytesMax: number;
 
@@ -178,16 +178,18 @@ class TxnWaiter implements WriteWaiter {
     this.#answerBytesMax = answerBytesMax;
   }
 
+  reject(error: EngineError): void {
+    this.#resolve(failure(error));
+  }
+
   take(reader: ResultReader): void {
     this.#resolve(resultOf(this.#txn, reader, this.#answerBytesMax));
   }
 }
 
-let capturedResolve!: (result: AnyTxnResult) => void;
-let capturedReject!: (error: EngineError) => void;
-const capture = (resolve: (result: AnyTxnResult) => void, reject: (error: EngineError) => void): void => {
+let capturedResolve!: (result: AnyTxnResult | PromiseLike<never>) => void;
+const capture = (resolve: (result: AnyTxnResult | PromiseLike<never>) => void): void => {
   capturedResolve = resolve;
-  capturedReject = reject;
 };
 
 function resultOf(txn: TxnCommand, reader: ResultReader, answerBytesMax: number): AnyTxnResult {

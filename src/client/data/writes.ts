@@ -3,6 +3,7 @@ import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
+import { failure } from "../caller-stack.ts";
 import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
 import { leaseIdOf, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
@@ -144,19 +145,20 @@ export class LocalWrites {
  */
 class PutWaiter implements WriteWaiter {
   readonly promise: Promise<PutResult> = new Promise<PutResult>(capture);
-  readonly #resolve: (result: PutResult) => void = capturedResolve;
-  readonly reject: (error: EngineError) => void = capturedReject;
+  readonly #resolve: (result: PutResult | PromiseLike<never>) => void = capturedResolve;
+
+  reject(error: EngineError): void {
+    this.#resolve(failure(error));
+  }
 
   take(reader: ResultReader): void {
     this.#resolve(putResult(reader));
   }
 }
 
-let capturedResolve!: (result: PutResult) => void;
-let capturedReject!: (error: EngineError) => void;
-const capture = (resolve: (result: PutResult) => void, reject: (error: EngineError) => void): void => {
+let capturedResolve!: (result: PutResult | PromiseLike<never>) => void;
+const capture = (resolve: (result: PutResult | PromiseLike<never>) => void): void => {
   capturedResolve = resolve;
-  capturedReject = reject;
 };
 
 /** Adds the key to an error. Members refuse without naming it, but the call has only one key. */

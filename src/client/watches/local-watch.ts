@@ -4,6 +4,8 @@
  */
 import { EngineError } from "../../errors.ts";
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
+import { failure } from "../caller-stack.ts";
+import { copyOf } from "../calls/calls.ts";
 import type { KeyValue, Revision } from "../kv.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
@@ -12,7 +14,7 @@ import type { FeedEntry } from "./feed-entry.ts";
 import type { FeedMember, WatchReader } from "./feed-member.ts";
 
 /** Resolves a call of next(). If it gets a promise, the call settles as the promise does. */
-type Waiter = (result: IteratorResult<WatchBatch> | Promise<IteratorResult<WatchBatch>>) => void;
+type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;
 
 export class LocalWatch implements Watch, WatchReader {
   readonly gathers = false;
@@ -52,7 +54,7 @@ export class LocalWatch implements Watch, WatchReader {
   ready(): Promise<{ readonly revision: Revision }> {
     if (this.#registered !== undefined) return Promise.resolve({ revision: this.#registered });
     if (this.#ended !== undefined) return Promise.reject(this.#endError());
-    return new Promise((resolve, reject) => this.#readyWaiters.push({ resolve, reject }));
+    return new Promise((resolve) => this.#readyWaiters.push({ resolve, reject: (error) => resolve(failure(copyOf(error))) }));
   }
 
   requestProgress(): Promise<void> {
@@ -110,7 +112,7 @@ export class LocalWatch implements Watch, WatchReader {
   #settle(): void {
     while (this.#waiter !== undefined) {
       if (this.#member?.hasMore === true) this.#member.wake();
-      else this.#answer(this.#ended === "closed" ? { done: true, value: undefined } : Promise.reject(this.#endError()));
+      else this.#answer(this.#ended === "closed" ? { done: true, value: undefined } : failure(copyOf(this.#endError())));
     }
     // From now on the watch does not count any more.
     if (this.#member?.hasMore !== true) this.#member?.close();
