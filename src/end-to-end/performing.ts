@@ -34,6 +34,7 @@ export async function perform(
       return { revision: result.revision, answer: answerOf(body.txn, result) };
     }
     case "query":
+    case "increment":
     case "update":
     case "compact":
       // Only the simulator uses these operations.

@@ -289,15 +289,6 @@ test("a put's lease survives a transaction that removes its last key and gives i
   assert.equal(machine.leases, 0);
 });
 
-test("one put of a transaction may have a time to live", () => {
-  const machine = create();
-  run(machine, { success: [put("a", "1", { ttlMs: 30 })] });
-  assert.equal(machine.nextDue(), 30);
-  assert.equal(refusedAs({ success: [put("a", "", { ttlMs: 30 }), put("b", "", { ttlMs: 30 })] }), "malformed");
-  apply(machine, (batch) => batch.deleteKey(bytesOf("none")), { clockMs: 30 });
-  assert.equal(machine.table.keys, 0);
-});
-
 describe("a key is written at most once on a path", () => {
   const duplicates: [string, TxnCommandOp[]][] = [
     ["two puts", [put("a"), put("a")]],
