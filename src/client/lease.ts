@@ -1,6 +1,9 @@
 /** Leases, and the interface of everything that somebody holds by renewing it. */
 import type { Bytes, LeaseId, CallOptions } from "./kv.ts";
 
+/** close() of a lease or a lock waits at most this long for the cluster. */
+export const LEASE_CLOSE_MS = 1_000;
+
 /** Something that its holder has only as long as it is renewed. */
 export interface Held extends AsyncDisposable {
   /**
@@ -57,7 +60,10 @@ export interface Lease extends Held {
   revoke(options?: CallOptions): Promise<void>;
   /** Stops the renewals without ending the lease. The keys stay until its time is over. */
   abandon(): void;
-  /** Revokes the lease if the engine is open. Otherwise the lease ends when its time is over. */
+  /**
+   * Tries revoke() for a second, and then lets the lease run out. It never rejects, so it is safe
+   * in a `finally`.
+   */
   close(): Promise<void>;
 }
 

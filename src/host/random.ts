@@ -16,3 +16,11 @@ export function randomId(random: Random): string {
     if (id !== "0000000000000000") return id;
   }
 }
+
+/** Makes a positive id of 63 random bits, as etcd's clients expect of a lease. */
+export function randomLeaseId(random: Random): string {
+  for (;;) {
+    const id = hexOfWords(random.uint32() & 0x7fff_ffff, random.uint32());
+    if (id !== "0000000000000000") return id;
+  }
+}

@@ -3,7 +3,7 @@ import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { HeldSlot, Moment } from "../../node/data/lease-deadline.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
-import type { Lease } from "../lease.ts";
+import { LEASE_CLOSE_MS, type Lease } from "../lease.ts";
 import { HeldSignals } from "./held.ts";
 
 export interface LocalLeaseParts {
@@ -91,9 +91,9 @@ export class LocalLease implements Lease {
 
   async #close(): Promise<void> {
     try {
-      await this.revoke();
-    } catch (error) {
-      if (!EngineError.is(error, "CLOSED")) throw error;
+      await this.revoke({ timeoutMs: LEASE_CLOSE_MS });
+    } catch {
+      // Nobody renews the lease any more, so it ends by itself.
     }
   }
 

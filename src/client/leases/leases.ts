@@ -7,7 +7,7 @@ import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
-import type { Random } from "../../host/random.ts";
+import { randomLeaseId, type Random } from "../../host/random.ts";
 import { AppPulse } from "../../node/data/application-pulse.ts";
 import { HeldSlot, momentOf, type Moment } from "../../node/data/lease-deadline.ts";
 import { checkFlag, checkNumber, checkOptions } from "../checks.ts";
@@ -71,7 +71,8 @@ export class LocalLeases implements Leases {
     const until = clock.now() + timeoutMs;
     const slot = new HeldSlot();
     try {
-      const granted = await this.#grant(chosen, ttlMs, until, signal);
+      // Writes share a batch only if their limits are equal. So the grant gets the whole limit.
+      const granted = await this.#grant(chosen, ttlMs, timeoutMs, signal);
       slot.raise(granted.sent, ttlMs);
       let { sent } = granted;
       if (slot.remainingMs(momentOf(clock)) < ttlMs / 3) {
@@ -81,7 +82,12 @@ export class LocalLeases implements Leases {
         await this.#renew(granted.id, Math.max(1, until - clock.now()), signal);
         slot.raise(sent, ttlMs);
       }
-      return this.#hold({ id: granted.id, ttlMs, slot, sent, keepAlive, appLagMsMax });
+      const lease = this.#hold({ id: granted.id, ttlMs, slot, sent, keepAlive, appLagMsMax });
+      // The node must hear of the lease before the caller can block this thread. The await lets all
+      // leases that were granted together leave in one message.
+      await Promise.resolve();
+      if (keepAlive) this.#context.calls.flush();
+      return lease;
     } catch (error) {
       throw namingLimit(error, timeoutMs);
     }
@@ -90,16 +96,16 @@ export class LocalLeases implements Leases {
   async #grant(
     chosen: LeaseId | undefined,
     ttlMs: number,
-    until: number,
+    timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<{ readonly id: LeaseId; readonly sent: Moment }> {
     const { clock } = this.#context;
     for (let draw = 1; ; draw++) {
-      const id = chosen ?? drawId(this.#random);
+      const id = chosen ?? randomLeaseId(this.#random);
       const sent = momentOf(clock);
       try {
         // oxlint-disable-next-line no-await-in-loop -- another id only once this one is refused
-        await this.#context.command({ signal, timeoutMs: Math.max(1, until - sent.now) }, (batch) => batch.grantLease(id, ttlMs));
+        await this.#context.command({ signal, timeoutMs }, (batch) => batch.grantLease(id, ttlMs));
         return { id, sent };
       } catch (error) {
         if (chosen !== undefined || draw === DRAWS_MAX || !EngineError.is(error, "ALREADY_EXISTS")) throw error;
@@ -233,16 +239,5 @@ export class LocalLeases implements Leases {
     const lease = leaseIdOf(id);
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
     await this.#context.command({ signal, timeoutMs }, (batch) => batch.revokeLease(lease));
-  }
-}
-
-/**
- * Returns a random positive id of 63 bits. etcd's clients expect that if they have not chosen the
- * id.
- */
-function drawId(random: Random): LeaseId {
-  for (;;) {
-    const id = leaseFromWords(random.uint32() & 0x7fff_ffff, random.uint32());
-    if (id !== undefined) return id;
   }
 }
