@@ -35,7 +35,8 @@ const layers = {
 
 /**
  * The other parts of the same layer that each part of a large layer may import. The lowest part
- * comes first. "." means every file that is directly in the layer and has no line of its own.
+ * comes first. "." means every file that is directly in the layer and has no line of its own. A
+ * path allows one file of a part.
  */
 const parts = {
   "core/kv": {
@@ -93,7 +94,7 @@ const parts = {
     leases: ". calls",
     watches: ". calls",
     cluster: ". options calls data",
-    recipes: ".",
+    recipes: ". calls/abort-listeners.ts calls/arguments.ts",
     opening: ". certificates options calls raft-node.ts data leases watches cluster recipes",
   },
   api: {
@@ -207,7 +208,8 @@ for (const file of files) {
       if (!allowed.split(" ").includes(to)) problems.push(`src/${file}:${line}: ${importer} may not import ${target}`);
     } else if (part !== undefined) {
       const toPart = partOf(target, layer);
-      if (toPart !== part && !parts[layer][part].split(" ").includes(toPart)) {
+      const allowed = parts[layer][part].split(" ");
+      if (toPart !== part && !allowed.includes(toPart) && !allowed.includes(target.slice(layer.length + 1))) {
         problems.push(`src/${file}:${line}: ${layer}/${part} may not import ${target}`);
       }
     }

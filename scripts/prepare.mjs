@@ -82,7 +82,7 @@ function removeStale() {
     }
     for (const file of filesUnder(path.join(root, output))) {
       const relative = path.relative(path.join(root, output), file);
-      const [, stem, kind] = /^(.*?)(?:\.d)?\.(m?)[jt]s(?:\.map)?$/.exec(relative) ?? [];
+      const [, stem, kind] = /^(.*?)(?:\.d)?\.([cm]?)[jt]s(?:\.map)?$/.exec(relative) ?? [];
       if (stem !== undefined && !existsSync(path.join(root, sources, `${stem}.${kind}ts`))) rmSync(file, { force: true });
     }
   }

@@ -70,6 +70,17 @@ export {
   type Status,
 } from "./client/cluster.ts";
 export { type Held, type Lease, type LeaseInfo, type LeaseOptions, type Leases } from "./client/lease.ts";
+export type { CampaignOptions, Election, HeldContext, Leadership, Lock, LockOptions } from "./client/lock.ts";
+export type {
+  Presence,
+  RegisterOptions,
+  Schedule,
+  ScheduleContext,
+  ScheduleOptions,
+  Singleton,
+  SingletonOptions,
+  SkippedTick,
+} from "./client/job.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export { EngineError } from "./errors.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";

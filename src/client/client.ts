@@ -9,6 +9,8 @@
  */
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
+import type { Presence, RegisterOptions, Schedule, ScheduleContext, ScheduleOptions, Singleton, SingletonOptions } from "./job.ts";
+import type { Election, HeldContext, Lock, LockOptions } from "./lock.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {
   Key,
@@ -34,7 +36,39 @@ import type { Op, Txn, TxnResult } from "./transaction.ts";
 export interface Client extends Primitives, Recipes {}
 
 /** The calls that are written only on the primitive calls. Closing a client ends what they made. */
-export interface Recipes {}
+export interface Recipes {
+  /**
+   * Waits until all who asked earlier have had the lock. It is not reentrant. By default it waits
+   * for `ttlMs` and five seconds, and then rejects with a TIMEOUT that names the holder.
+   */
+  lock(name: string, options?: LockOptions): Promise<Lock>;
+  /** Resolves with undefined if somebody holds the lock or waits for it. */
+  tryLock(name: string, options?: LockOptions): Promise<Lock | undefined>;
+  /**
+   * Calls `fn` with the lock, and releases it when `fn` has settled. Rejects with the error of `fn`
+   * if there is one, and otherwise with LOST if the lock was lost meanwhile.
+   */
+  withLock<T>(name: string, fn: (lock: Lock) => T): Promise<Awaited<T>>;
+  withLock<T>(name: string, options: LockOptions | undefined, fn: (lock: Lock) => T): Promise<Awaited<T>>;
+  election(name: string): Election;
+
+  /**
+   * Runs `fn` on one of the replicas that make this call, under the lock `name`. The function must
+   * stop when its signal aborts. Throws INVALID_ARGUMENT and CLOSED. Later errors go to `onError`.
+   */
+  singleton(name: string, fn: (context: HeldContext) => unknown): Singleton;
+  singleton(name: string, options: SingletonOptions | undefined, fn: (context: HeldContext) => unknown): Singleton;
+  /**
+   * Starts `fn` at most once for each tick, on one of the replicas that make this call. `when` is a
+   * cron expression in UTC, or options. Errors are told as by singleton().
+   */
+  schedule(name: string, when: string | ScheduleOptions, fn: (context: ScheduleContext) => unknown): Schedule;
+  /**
+   * Puts a key that goes when this process dies, and that comes back by itself after an outage. It
+   * replaces what is there now. If another process replaces it later, it waits until that key is gone.
+   */
+  register(key: Key, value: Value, options?: RegisterOptions): Promise<Presence>;
+}
 
 /** The calls that each kind of client makes in its own way. */
 export interface Primitives extends AsyncDisposable {

@@ -145,6 +145,7 @@ test("the published package contains the library, its types and its documents, b
     "@peculiar/asn1-schema",
     "@peculiar/asn1-x509",
     "asn1js",
+    "croner",
     "pino",
     "prom-client",
     "smol-toml",

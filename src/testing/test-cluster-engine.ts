@@ -4,6 +4,7 @@
  * because the application on that machine would end too.
  */
 import type { Engine } from "../client/engine.ts";
+import { internalsOf } from "../client/opening/engine-internals.ts";
 import { EngineError } from "../errors.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 
@@ -11,6 +12,8 @@ import type { TimeDriver } from "./simulated/time-driver.ts";
 const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster"]);
 /** Methods of a lease that return at once, even after the machine has crashed. */
 const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon"]);
+/** Methods that return a handle at once. After a crash they throw. */
+const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule"]);
 /** The answers of isLeader(), leader() and health() after the machine has crashed. */
 const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
@@ -19,7 +22,7 @@ const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<strin
 ]);
 /** Methods that return a stream. After a crash, reading from the stream rejects. */
 const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges"],
+  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges", "observe"],
   Symbol.asyncIterator,
 ]);
 
@@ -42,7 +45,7 @@ export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
     if ("then" in result) return driver.wait((result as Promise<unknown>).then(handle), onEnd);
-    return Symbol.asyncIterator in result || "next" in result ? wrap(result) : result;
+    return Symbol.asyncIterator in result || "next" in result || "campaign" in result ? wrap(result) : handle(result);
   };
   /** Wraps values that have methods of their own, for example a lease. */
   const handle = (value: unknown): unknown =>
@@ -57,6 +60,7 @@ export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine
         return (...parameters: readonly unknown[]): unknown => {
           if (isOver) {
             if (ANSWERS_AFTER_CRASH.has(name)) return ANSWERS_AFTER_CRASH.get(name);
+            if (HANDLES.has(name)) throw gone();
             if (name === "ref" || name === "unref") return proxy;
             if (name === "close" || name === Symbol.asyncDispose) return Promise.resolve();
             return STREAMS.has(name) ? endedStream : Promise.reject(gone());
@@ -71,6 +75,10 @@ export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine
     end: () => {
       isOver = true;
       for (const reject of [...rejects]) reject(gone());
+      // The functions of jobs run in the test's own process. Only their signals can end them.
+      internalsOf(target)
+        ?.scope.close()
+        .catch(() => {});
     },
   };
 }

@@ -9,6 +9,7 @@ import type { ClientAddresses } from "./client-addresses.ts";
 import type { Engine } from "../engine.ts";
 import type { EngineStatus } from "../cluster/state-and-members.ts";
 import type { LocalReads } from "../data/reads.ts";
+import type { Scope } from "../recipes/scope.ts";
 import type { LocalWatches } from "../watches/watches.ts";
 
 /** The state of a node, as it tells it when it is asked. */
@@ -21,6 +22,8 @@ export interface EngineInternals {
   readonly status: EngineStatus;
   readonly reads: LocalReads;
   readonly watches: LocalWatches;
+  /** Its locks, jobs and the like. */
+  readonly scope: Scope;
   /** The addresses at which front ends serve clients of this member. */
   readonly addresses: ClientAddresses;
   /** The certificates that the engine shows to members, and its servers to clients. */

@@ -125,6 +125,7 @@ export class LocalEngine extends NodeClient implements Engine {
       status,
       reads: this.#reads,
       watches: this.#watches,
+      scope: this.#scope,
       addresses: new ClientAddresses(calls),
       certificates: this.#end.certificates,
       attach: port.attach,

@@ -3,6 +3,13 @@
  * Every kind of client gets them here, so they behave the same in all.
  */
 import type { Primitives, Recipes } from "../client.ts";
+import type { SingletonOptions } from "../job.ts";
+import type { HeldContext, Lock, LockOptions } from "../lock.ts";
+import { registerKey } from "./jobs/presence.ts";
+import { ScheduledJob } from "./jobs/schedule.ts";
+import { startSingleton } from "./jobs/singleton.ts";
+import { NamedElection } from "./locks/election.ts";
+import { takeLock, tryLock, withLock } from "./locks/locks.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
 
 /**
@@ -17,6 +24,24 @@ export function addRecipes(client: Primitives, host: RecipeHost): Scope {
   return scope;
 }
 
-function recipesOf(_scope: Scope): Recipes {
-  return {};
+function recipesOf(scope: Scope): Recipes {
+  return {
+    lock: (name, options) => takeLock(scope, name, options),
+    tryLock: (name, options) => tryLock(scope, name, options),
+    withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) => withLock(scope, name, ...withOptions(rest)),
+    election: (name) => new NamedElection(scope, name),
+    singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: HeldContext) => unknown>) =>
+      startSingleton(scope, name, ...withOptions(rest)),
+    schedule: (name, when, work) => new ScheduledJob(scope, name, when, work),
+    register: (key, value, options) => registerKey(scope, key, value, options),
+  };
+}
+
+/** The last arguments of a call whose options may be left out. */
+type CallbackLast<Options, Callback> = readonly [Callback] | readonly [Options | undefined, Callback];
+
+function withOptions<Options, Callback>(rest: CallbackLast<Options, Callback>): readonly [Partial<Options>, Callback] {
+  if (rest.length === 1) return [{}, rest[0]];
+  const [options = {}, callback] = rest;
+  return [options as Partial<Options>, callback];
 }

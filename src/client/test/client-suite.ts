@@ -5,6 +5,8 @@ import assert from "node:assert/strict";
 import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
 import { code } from "./failing.ts";
+import { jobSuite } from "./job-suite.ts";
+import { lockSuite } from "./lock-suite.ts";
 import { maintenanceSuite } from "./maintenance-suite.ts";
 import { transactionSuite } from "./transaction-suite.ts";
 
@@ -38,6 +40,8 @@ const words = (batch: WatchBatch): string[] => {
 export const clientSuite: readonly ClientCase[] = [
   ...transactionSuite,
   ...maintenanceSuite,
+  ...lockSuite,
+  ...jobSuite,
   {
     name: "a key that was put is read back at every consistency, with its place in history",
     run: async (client) => {

@@ -1,0 +1,120 @@
+/**
+ * The end of a wait or of a holding, with its reason. It does the work of an AbortController. That
+ * costs microseconds to make and to abort, so one is made only when somebody asks for the signal.
+ */
+import { EngineError } from "../../errors.ts";
+import type { Clock } from "../../host/clock.ts";
+import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
+import type { Watch, WatchBatch } from "../watch.ts";
+
+/** Takes back what was set up. */
+export type Undo = () => void;
+
+const NOTHING_TO_UNDO: Undo = () => {};
+
+export class Ending {
+  /** An error costs a stack trace, so the reason is made when it is first needed. */
+  #makeReason: (() => EngineError) | undefined;
+  #reason: EngineError | undefined;
+  #controller: AbortController | undefined;
+  readonly #listeners = new Set<() => void>();
+
+  isOver(): boolean {
+    return this.#makeReason !== undefined;
+  }
+
+  get reason(): EngineError | undefined {
+    this.#reason ??= this.#makeReason?.();
+    return this.#reason;
+  }
+
+  get signal(): AbortSignal {
+    if (this.#controller === undefined) {
+      this.#controller = new AbortController();
+      if (this.isOver()) this.#controller.abort(this.reason);
+    }
+    return this.#controller.signal;
+  }
+
+  /** Only the first call has an effect. */
+  end(makeReason: () => EngineError): void {
+    if (this.isOver()) return;
+    this.#makeReason = makeReason;
+    this.#controller?.abort(this.reason);
+    for (const listener of this.#listeners) listener();
+    this.#listeners.clear();
+  }
+
+  throwIfOver(): void {
+    const { reason } = this;
+    if (reason !== undefined) throw reason;
+  }
+
+  /** Calls the listener at the end, or at once if that is past. */
+  onEnd(listener: () => void): Undo {
+    if (this.isOver()) listener();
+    else this.#listeners.add(listener);
+    return () => void this.#listeners.delete(listener);
+  }
+
+  /** Ends when the other one does, for the same reason. */
+  endWith(other: Ending): Undo {
+    return other.onEnd(() => this.end(() => other.reason!));
+  }
+
+  /** Ends when the signal aborts. The default reason is ABORTED. */
+  endOnAbort(signal: AbortSignal | undefined, makeReason: (reason: unknown) => EngineError = abortedFor): Undo {
+    if (signal === undefined) return NOTHING_TO_UNDO;
+    const onAbort = (): void => this.end(() => makeReason(signal.reason));
+    if (signal.aborted) onAbort();
+    else onAbortOf(signal, onAbort);
+    return () => forgetAbort(signal, onAbort);
+  }
+
+  /** Ends after this time, which may be Infinity. */
+  endAfter(clock: Clock, ms: number, makeReason: () => EngineError): Undo {
+    if (ms === Number.POSITIVE_INFINITY) return NOTHING_TO_UNDO;
+    const timer = clock.setTimer(ms, () => this.end(makeReason));
+    return () => timer.cancel();
+  }
+
+  /** Settles as the promise does, or rejects with the reason if the end comes first. */
+  async race<T>(promise: Promise<T>): Promise<T> {
+    let undo = NOTHING_TO_UNDO;
+    await new Promise<unknown>((resolve) => {
+      undo = this.onEnd(() => resolve(undefined));
+      promise.then(resolve, resolve);
+    });
+    undo();
+    this.throwIfOver();
+    return await promise;
+  }
+
+  /** Resolves after this time, or at the end if that comes first. */
+  sleep(clock: Clock, ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = clock.setTimer(ms, () => {
+        undo();
+        resolve();
+      });
+      const undo = this.onEnd(() => {
+        timer.cancel();
+        resolve();
+      });
+    });
+  }
+
+  /** Reads the watch until `isEnough` holds for a batch or the end comes, and closes it. */
+  async read(watch: Watch, isEnough: (batch: WatchBatch) => boolean): Promise<void> {
+    const undo = this.onEnd(() => void watch.close().catch(() => {}));
+    try {
+      for await (const batch of watch) if (isEnough(batch)) return;
+    } finally {
+      undo();
+    }
+  }
+}
+
+function abortedFor(reason: unknown): EngineError {
+  return new EngineError("ABORTED", "aborted by its signal", { reason }, { cause: reason });
+}

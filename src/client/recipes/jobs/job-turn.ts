@@ -1,0 +1,82 @@
+/** The time in which one replica holds the lock of a job, and the runs of the function in it. */
+import type { Clock } from "../../../host/clock.ts";
+import type { HeldContext } from "../../lock.ts";
+import { Ending } from "../ending.ts";
+import type { Candidate } from "../locks/candidate.ts";
+
+export interface JobTurnParts {
+  readonly holder: Candidate;
+  readonly clock: Clock;
+  /** The limit of each run. */
+  readonly heldMsMax: number;
+  /** Tells the user of an error. It does not throw. */
+  readonly report: (error: unknown) => void;
+}
+
+export class JobTurn {
+  readonly holder: Candidate;
+  readonly report: JobTurnParts["report"];
+  /** Ends when the lock is lost or the job closes. A closing job still has the lock, and can write. */
+  readonly ending: Ending = new Ending();
+  /** The runs that have not settled. None of them rejects. */
+  readonly runs: Set<Promise<boolean>> = new Set();
+  readonly #clock: Clock;
+  readonly #heldMsMax: number;
+
+  constructor({ holder, clock, heldMsMax, report }: JobTurnParts) {
+    this.holder = holder;
+    this.report = report;
+    this.#clock = clock;
+    this.#heldMsMax = heldMsMax;
+    this.ending.endWith(holder.ending);
+    // The loss is reported at once, because a function that hangs would hide it.
+    holder.ending.onEnd(() => {
+      if (this.runs.size > 0) report(holder.ending.reason);
+    });
+  }
+
+  isOver(): boolean {
+    return this.holder.isLost() || this.ending.isOver();
+  }
+
+  /** Starts the function. Resolves with true if it has returned, and the lock was held until then. */
+  run(work: (context: HeldContext) => unknown): Promise<boolean> {
+    const run = Promise.resolve()
+      .then(() => this.#call(work))
+      .finally(() => this.runs.delete(run));
+    this.runs.add(run);
+    return run;
+  }
+
+  async #call(work: (context: HeldContext) => unknown): Promise<boolean> {
+    const { holder } = this;
+    // Each run has a signal of its own, so that the listeners of many runs do not pile up.
+    const ending = new Ending();
+    const undoEnding = ending.endWith(this.ending);
+    const undoLimit = holder.limit(this.#heldMsMax);
+    const until = this.#clock.now() + this.#heldMsMax;
+    try {
+      await work({
+        signal: ending.signal,
+        token: holder.token,
+        remainingMs: () => Math.max(0, Math.min(holder.remainingMs(), until - this.#clock.now())),
+        throwIfLost: () => holder.throwIfLost(),
+        txn: (txn, options) => holder.txn(txn, options),
+      });
+      return !holder.isLost();
+    } catch (error) {
+      if (!isEchoOf(ending, error)) this.report(error);
+      return false;
+    } finally {
+      undoEnding();
+      undoLimit();
+    }
+  }
+}
+
+/** Tells whether the function has only passed on the abort of its signal, as fetch() and timers do. */
+function isEchoOf({ reason }: Ending, error: unknown): boolean {
+  if (reason === undefined) return false;
+  const thrown = error as Partial<Error> | null | undefined;
+  return error === reason || (thrown?.name === "AbortError" && thrown.cause === reason);
+}

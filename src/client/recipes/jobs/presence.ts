@@ -1,0 +1,170 @@
+/**
+ * Keeps a key in the store while this process lives. The first put replaces whatever is there, so
+ * that a restarted process need not wait for its predecessor's lease. Each later put happens only
+ * if the key is free or on this process's lease. So two processes never take turns at one key.
+ */
+import { EngineError, invalidArgument } from "../../../errors.ts";
+import { decodeText } from "../../../host/text.ts";
+import { toBytes } from "../../calls/arguments.ts";
+import { checkOptions } from "../../checks.ts";
+import type { Presence, RegisterOptions } from "../../job.ts";
+import type { CallOptions, Key, Revision, Value } from "../../kv.ts";
+import type { Lease, LeaseOptions } from "../../lease.ts";
+import type { WatchBatch } from "../../watch.ts";
+import { Ending } from "../ending.ts";
+import { closedError, isLeaseMissing, isOutage, OUTAGE_PAUSE_MS, warnOf } from "../failures.ts";
+import { HOLDING_TTL_MS } from "../locks/lock-request.ts";
+import { patienceOf } from "../locks/locks.ts";
+import type { Scope } from "../scope.ts";
+
+const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "appLagMsMax"]);
+
+/** The interface Recipes describes it. */
+export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
+  checkOptions(options, KNOWN_REGISTER, "options");
+  const { client, host } = scope;
+  const { ttlMs = HOLDING_TTL_MS, appLagMsMax } = options;
+  const { timeoutMs, signal } = patienceOf(options, host.timeoutMs);
+  const entry = { key: new Uint8Array(toBytes(key, "key")), value: new Uint8Array(toBytes(value, "value")) };
+  const until = host.clock.now() + timeoutMs;
+  const lease = await client.lease({ ttlMs, appLagMsMax, timeoutMs, signal });
+  try {
+    const leftMs = Math.max(1, Math.ceil(until - host.clock.now()));
+    const { revision } = await client.put(entry.key, entry.value, { lease, signal, timeoutMs: leftMs });
+    return new KeptPresence(scope, { ...entry, lease, leaseOptions: { ttlMs, appLagMsMax }, revision });
+  } catch (error) {
+    await lease.close();
+    throw error;
+  }
+}
+
+interface FirstPut {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  readonly lease: Lease;
+  readonly leaseOptions: LeaseOptions;
+  readonly revision: Revision;
+}
+
+class KeptPresence implements Presence {
+  readonly #scope: Scope;
+  readonly #key: Uint8Array;
+  readonly #leaseOptions: LeaseOptions;
+  readonly #closing = new Ending();
+  #value: Uint8Array;
+  #lease: Lease;
+  #isOurs = true;
+
+  constructor(scope: Scope, first: FirstPut) {
+    this.#scope = scope;
+    this.#key = first.key;
+    this.#value = first.value;
+    this.#lease = first.lease;
+    this.#leaseOptions = first.leaseOptions;
+    scope.own(this);
+    this.#keep(first.revision).catch((error: unknown) => this.#warn(error));
+  }
+
+  get key(): string {
+    const text = decodeText(this.#key);
+    if (text === undefined) throw invalidArgument("key", "it is not UTF-8");
+    return text;
+  }
+
+  get state(): Presence["state"] {
+    if (this.#closing.isOver()) return "closed";
+    return this.#isOurs && this.#lease.remainingMs() > 0 ? "present" : "absent";
+  }
+
+  async update(value: Value, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, KNOWN_UPDATE, "options");
+    this.#closing.throwIfOver();
+    const before = this.#value;
+    const wanted = new Uint8Array(toBytes(value, "value"));
+    this.#value = wanted;
+    try {
+      if (this.#lease.remainingMs() > 0) await this.#put(options);
+    } catch (error) {
+      if (isLeaseMissing(error)) return;
+      // A value that was refused must not come back with the key, or keep it from coming back.
+      if (EngineError.is(error) && !error.mayHaveApplied && this.#value === wanted) this.#value = before;
+      throw error;
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#closing.end(() => closedError("the presence"));
+    await this.#lease.close();
+    this.#scope.forget(this);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #keep(firstRevision: Revision): Promise<void> {
+    let known: Revision | undefined = firstRevision;
+    let hasWarned = false;
+    while (!this.#closing.isOver()) {
+      try {
+        await this.#follow(known ?? (await this.#comeBack()));
+        hasWarned = false;
+      } catch (error) {
+        if (isLeaseMissing(error)) await this.#lease.close();
+        if (!isOutage(error) && !hasWarned && !this.#closing.isOver()) {
+          hasWarned = true;
+          this.#warn(error);
+        }
+        await this.#closing.sleep(this.#scope.host.clock, OUTAGE_PAUSE_MS);
+      }
+      known = undefined;
+    }
+    // A grant may have been under way when close() was called.
+    await this.#lease.close();
+  }
+
+  /** Puts the key again if it may. Resolves with the revision at which it has looked. */
+  async #comeBack(): Promise<Revision> {
+    if (this.#lease.remainingMs() === 0) {
+      this.#isOurs = false;
+      await this.#lease.close();
+      this.#lease = await this.#scope.client.lease(this.#leaseOptions);
+      this.#closing.throwIfOver();
+    }
+    const { isOurs, revision } = await this.#put({});
+    this.#isOurs = isOurs;
+    return revision;
+  }
+
+  /** Two puts can overtake each other. So whoever finds that the value has changed meanwhile puts again. */
+  async #put(options: CallOptions): Promise<{ readonly isOurs: boolean; readonly revision: Revision }> {
+    const key = this.#key;
+    for (;;) {
+      const value = this.#value;
+      const lease = this.#lease.id;
+      const success = [{ put: key, value, lease }] as const;
+      const ifFree = { compare: [{ key, exists: false }], success };
+      const result = await this.#scope.client.txn({ compare: [{ key, lease }], success, failure: [{ txn: ifFree }] }, options);
+      if (value === this.#value) return { isOurs: result.succeeded || result.results[0].succeeded, revision: result.revision };
+    }
+  }
+
+  /** Follows who has the key, until it is deleted, the lease is lost, or the presence is closed. */
+  async #follow(revision: Revision): Promise<void> {
+    const isInDoubt = (batch: WatchBatch): boolean => {
+      if (batch.kind !== "events") return batch.kind === "reset";
+      const event = batch.events.at(-1)!;
+      this.#isOurs = event.kind === "put" && event.kv.lease === this.#lease.id;
+      return event.kind === "delete";
+    };
+    const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
+    // close() aborts the lease's signal too.
+    const ending = new Ending();
+    await ending.read(watch, isInDoubt).finally(ending.endOnAbort(this.#lease.signal));
+  }
+
+  #warn(error: unknown): void {
+    warnOf(`the registered key ${Buffer.from(this.#key).toString()} cannot be put again`, error);
+  }
+}

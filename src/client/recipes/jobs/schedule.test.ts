@@ -1,0 +1,125 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
+import type { Schedule, ScheduleOptions } from "../../job.ts";
+import { Replicas } from "../test/replicas.ts";
+
+interface Scene {
+  readonly sim: Replicas;
+  readonly jobs: readonly Schedule[];
+  /** What has happened, such as "03-01T03:00:00 n1" or "03-01T03:00:00 missed". */
+  readonly told: string[];
+}
+
+const NIGHTLY = { cron: "0 3 * * *" };
+
+/** Starts the schedule on each replica, just after 02:59:58 on 1 March. The first replica holds it. */
+async function begin(context: TestContext, options: ScheduleOptions, work?: (sim: Replicas) => unknown): Promise<Scene> {
+  const sim = await Replicas.open(context);
+  sim.setWallClocks("2025-03-01T02:59:58.100Z");
+  const told: string[] = [];
+  const tell = (at: Date, what: string): number => told.push(`${at.toISOString().slice(5, 19)} ${what}`);
+  const all: ScheduleOptions = {
+    ...options,
+    onSkipped: ({ scheduledAt, reason }) => tell(scheduledAt, reason),
+    onError: (error) => told.push(String(error)),
+  };
+  const jobs: Schedule[] = [];
+  for (const engine of sim.engines) {
+    jobs.push(engine.schedule("job", all, ({ scheduledAt }) => tell(scheduledAt, engine.name) && work?.(sim)));
+    await sim.advance(100);
+  }
+  return { sim, jobs, told };
+}
+
+test("nestjs/schedule 28, node-cron 93: three replicas run a tick once, also if their clocks are set back", async (context) => {
+  const { sim, jobs, told } = await begin(context, NIGHTLY);
+  assert.deepEqual(jobs[2]!.nextAt, new Date("2025-03-01T03:00Z"));
+  await sim.advance(5_000);
+  sim.setWallClocks("2025-03-01T02:59:58Z");
+  await sim.advance(5_000);
+  sim.setWallClocks("2025-03-01T02:59:58Z");
+  await sim.wait(jobs[0]!.close());
+  await sim.advance(5_000);
+  assert.deepEqual(told, ["03-01T03:00:00 n1"]);
+});
+
+test("a failover at 03:00 does not drop the nightly job", async (context) => {
+  const { sim, told } = await begin(context, NIGHTLY);
+  sim.crash(sim.node("n1"));
+  await sim.advance(15_000);
+  assert.deepEqual(told, ["03-01T03:00:00 n2"]);
+});
+
+test("of the missed ticks the latest runs, or none, or all, and onSkipped tells the others", async (context) => {
+  for (const [missed, expected] of [
+    [undefined, "missed missed n1"],
+    ["skip", "missed missed missed"],
+    ["all", "n1 n1 n1"],
+  ] as const) {
+    const { sim, told } = await begin(context, { ...NIGHTLY, missed }, (replicas) => replicas.sleep(1_000));
+    sim.setWallClocks("2025-03-03T12:00Z");
+    await sim.advance(5_000);
+    assert.deepEqual(
+      told,
+      expected.split(" ").map((what, day) => `03-0${day + 1}T03:00:00 ${what}`),
+    );
+  }
+});
+
+test("each of thousands of missed ticks is reported once", async (context) => {
+  const { sim, told } = await begin(context, { everyMs: 60_000 });
+  sim.setWallClocks("2025-03-03T03:00:10Z");
+  await sim.advance(5_000);
+  assert.equal(told.pop(), "03-03T03:00:00 n1");
+  assert.deepEqual([told.length, new Set(told.filter((line) => line.endsWith("missed"))).size], [2_880, 2_880]);
+});
+
+test("a tick during a run is skipped, unless overlap is allowed", async (context) => {
+  for (const [overlap, expected] of [
+    [undefined, "n1 overlap n1"],
+    ["allow", "n1 n1 n1"],
+  ] as const) {
+    const { sim, told } = await begin(context, { everyMs: 2_000, overlap }, (replicas) => replicas.sleep(3_000));
+    await sim.advance(6_000);
+    assert.equal(told.map((line) => line.split(" ")[1]).join(" "), expected);
+  }
+});
+
+test("a tick whose replica dies right after the claim is reported, and not started again", async (context) => {
+  const { sim, told } = await begin(context, NIGHTLY, (replicas) => replicas.kill(replicas.node("n1")));
+  await sim.advance(15_000);
+  assert.deepEqual(told, ["03-01T03:00:00 n1", "03-01T03:00:00 unconfirmed"]);
+});
+
+test("a tick whose claim is under way when its job closes runs on the next replica", async (context) => {
+  const { sim, jobs, told } = await begin(context, NIGHTLY);
+  await sim.advance(1_601);
+  assert.equal(told.length, 0);
+  await sim.wait(jobs[0]!.close());
+  await sim.advance(1_000);
+  assert.deepEqual(told, ["03-01T03:00:00 n2"]);
+  assert.equal((await sim.wait(sim.engines[0].get("job.last-tick")))?.version, 5, "it was claimed and given back");
+});
+
+test("a claim whose answer comes too late still runs once", async (context) => {
+  const { sim, told } = await begin(context, { ...NIGHTLY, ttlMs: 60_000 });
+  await sim.advance(1_500);
+  for (const from of ["n2", "n3"]) sim.network.setLinkFaults(from, "n1", { ...HEALTHY_LINK, cut: true });
+  await sim.advance(8_000);
+  assert.equal((await sim.wait(sim.engines[1].get("job.last-tick")))?.version, 2);
+  sim.network.heal();
+  await sim.advance(8_000);
+  assert.deepEqual(told, ["03-01T03:00:00 n1"]);
+});
+
+test("errors of the function, a clock far behind the last tick, and a foreign record are told", async (context) => {
+  const { sim, told } = await begin(context, NIGHTLY, () => Promise.reject(new Error("its own")));
+  await sim.advance(5_000);
+  sim.setWallClocks("2025-02-01T00:00Z");
+  await sim.advance(5_000);
+  await sim.wait(sim.engines[0].put("job.last-tick", "null"));
+  sim.setWallClocks("2025-03-02T03:00Z");
+  await sim.advance(1_500);
+  assert.match(told.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not the record of a schedule/);
+});

@@ -1,0 +1,49 @@
+/** A job whose function runs at each tick. The interfaces Recipes and Schedule describe it. */
+import type { Clock } from "../../../host/clock.ts";
+import { checkChoice, checkOptions } from "../../checks.ts";
+import type { Schedule, ScheduleOptions } from "../../job.ts";
+import { checkCallback } from "../locks/lock-request.ts";
+import type { Scope } from "../scope.ts";
+import { Job, JOB_OPTIONS, RESTART_DELAY_MS } from "./job.ts";
+import { ScheduleTurn, type SchedulePlan } from "./schedule-turn.ts";
+import { ticksOf, type NextTick } from "./ticks.ts";
+
+const KNOWN: ReadonlySet<string> = new Set([...JOB_OPTIONS, "cron", "everyMs", "timeZone", "missed", "overlap", "onSkipped"]);
+/** With `overlap: "allow"`, a tick is skipped while this many runs go on. */
+const OVERLAPPING_RUNS_MAX = 100;
+
+export class ScheduledJob extends Job implements Schedule {
+  readonly #clock: Clock;
+  readonly #nextTick: NextTick;
+
+  constructor(scope: Scope, name: string, when: string | ScheduleOptions | undefined, work: SchedulePlan["work"]) {
+    const options: ScheduleOptions = typeof when === "string" || when === undefined ? { cron: when } : when;
+    const { clock } = scope.host;
+    const plan = planOf(options, work, clock);
+    super(scope, name, options, {
+      restartDelayMs: RESTART_DELAY_MS,
+      takeTurn: async (turn) => {
+        await new ScheduleTurn(turn, clock, plan).run();
+        return "again";
+      },
+    });
+    this.#clock = clock;
+    this.#nextTick = plan.nextTick;
+  }
+
+  get nextAt(): Date | undefined {
+    const tick = this.#nextTick(this.#clock.wallNow());
+    return this.state === "closed" || !Number.isFinite(tick) ? undefined : new Date(tick);
+  }
+}
+
+function planOf(options: ScheduleOptions, work: SchedulePlan["work"], clock: Clock): SchedulePlan {
+  checkOptions(options, KNOWN, "options");
+  const { missed = "latest", overlap = "skip", onSkipped } = options;
+  checkChoice(missed, "missed", ["latest", "skip", "all"]);
+  checkChoice(overlap, "overlap", ["skip", "allow"]);
+  if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
+  checkCallback(work, "fn");
+  const runsMax = overlap === "allow" ? OVERLAPPING_RUNS_MAX : 1;
+  return { nextTick: ticksOf(options), since: Math.floor(clock.wallNow()), missed, runsMax, onSkipped, work };
+}

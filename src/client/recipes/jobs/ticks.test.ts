@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { code } from "../../test/failing.ts";
+import { ticksOf } from "./ticks.ts";
+
+/** Returns the next three ticks as days and times in UTC. */
+function three(options: Parameters<typeof ticksOf>[0], after: string): string {
+  const next = ticksOf(options);
+  let tick = Date.parse(after);
+  return [1, 2, 3].map(() => new Date((tick = next(tick))).toISOString().slice(8, 16)).join(" ");
+}
+
+const timeZone = "Europe/Berlin";
+
+test("a local time that summer time skips runs at the change", () => {
+  assert.equal(three({ cron: "30 2 * * *", timeZone }, "2025-03-29T00:00Z"), "29T01:30 30T01:00 31T00:30");
+  assert.equal(three({ cron: "15,30 2,14 * * *", timeZone }, "2025-03-30T00:00Z"), "30T01:00 30T12:15 30T12:30");
+  assert.equal(three({ cron: "30 23 * * *", timeZone: "America/Nuuk" }, "2024-03-30T00:00Z"), "30T01:30 31T01:00 01T00:30");
+  assert.equal(three({ cron: "15 2 * * *", timeZone: "Australia/Lord_Howe" }, "2025-10-03T00:00Z"), "03T15:45 04T15:30 05T15:15");
+});
+
+test("a local time that summer time doubles runs once", () => {
+  assert.equal(three({ cron: "30 2 * * *", timeZone }, "2025-10-25T00:00Z"), "25T00:30 26T00:30 27T01:30");
+  assert.equal(three({ cron: "30 2,14 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T13:30 27T01:30");
+  assert.equal(three({ cron: "30 * * * *", timeZone }, "2025-10-26T01:10Z"), "26T02:30 26T03:30 26T04:30");
+  assert.equal(three({ cron: "30 1 * * *", timeZone: "America/New_York" }, "2025-11-01T00:00Z"), "01T05:30 02T05:30 03T06:30");
+});
+
+test("ticks depend neither on the machine's zone nor on when a replica starts", () => {
+  process.env["TZ"] = "America/New_York";
+  assert.equal(three({ cron: "0 30 2 * * *" }, "2025-03-08T00:00Z"), "08T02:30 09T02:30 10T02:30");
+  assert.equal(three({ cron: "@daily", timeZone: "UTC" }, "2025-03-08T00:00Z"), "09T00:00 10T00:00 11T00:00");
+  assert.equal(three({ everyMs: 900_000 }, "2025-03-08T00:07Z"), "08T00:15 08T00:30 08T00:45");
+});
+
+test("what is no schedule, or never ticks, is refused", () => {
+  const crons = ["", "* * *", "61 * * * *", "0 0 30 2 *", "2030-01-01T00:00:00"].map((cron) => ({ cron }));
+  const others = [{ everyMs: 1 }, { everyMs: 10, timeZone }, { everyMs: 10, cron: "@daily" }, { cron: "@daily", timeZone: "Mars" }];
+  for (const options of [...crons, ...others]) assert.throws(() => ticksOf(options), code("INVALID_ARGUMENT"));
+});

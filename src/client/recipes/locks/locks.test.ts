@@ -1,0 +1,158 @@
+/** Locks under faults, in virtual time. Some tests name a pitfall that users of another library know. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Engine } from "../../../index.ts";
+import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
+import { code } from "../../test/failing.ts";
+import { abortOf, gate } from "../../test/waiting.ts";
+import { Replicas } from "../test/replicas.ts";
+
+test("a free lock costs one round trip, its release another, and a waiter needs none of its own", async (context) => {
+  const sim = await Replicas.open(context);
+  const leader = sim.engines.find((engine) => engine.isLeader())!;
+  for (const from of sim.nodes)
+    for (const to of sim.nodes) sim.network.setLinkFaults(from.name, to.name, { ...HEALTHY_LINK, delayMinMs: 100, delayMaxMs: 100 });
+  const begunAt = sim.now;
+  const trips = (): number => Math.round((sim.now - begunAt) / 200);
+  const lock = await sim.wait(leader.lock("a"));
+  assert.equal(trips(), 1);
+  const waiter = leader.lock("a");
+  await sim.wait(Promise.all([lock.release(), waiter]));
+  assert.equal(trips(), 2);
+});
+
+test("by default a waiter outlasts a crashed holder, and waits for a live one ttlMs and five seconds", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b, c] = sim.engines;
+  await sim.wait(c.lock("a"));
+  sim.crash(sim.node("n3"));
+  await sim.wait(b.lock("a", { owner: "b" }));
+  const begunAt = sim.now;
+  await assert.rejects(sim.wait(a.lock("a", { ttlMs: 2_000 })), { details: { timeoutMs: 7_000, waitedFor: "lock", holder: "b" } });
+  assert.equal(Math.round((sim.now - begunAt) / 100), 70);
+});
+
+test("redlock 253, etcd3 57 and 110: on a silent link the signal aborts within ttlMs, before another holds", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b] = sim.engines;
+  const lock = await sim.wait(a.lock("a", { ttlMs: 3_000 }));
+  const abortedAt = abortOf(lock.signal).then(() => sim.now);
+  await sim.advance(10_000);
+  const cutAt = sim.now;
+  sim.isolate("n1");
+  await sim.wait(b.lock("a"));
+  const takenAt = sim.now;
+  const at = await sim.wait(abortedAt);
+  assert.ok(at > cutAt && at < cutAt + 3_000 && at < takenAt - 250, `${cutAt} ${at} ${takenAt}`);
+});
+
+test("redlock 288: a lock that is held and a cluster without a majority give different errors", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b] = sim.engines;
+  await sim.wait(a.lock("a", { owner: "a" }));
+  await assert.rejects(sim.wait(b.lock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "lock", holder: "a" } });
+  sim.isolate("n2");
+  await assert.rejects(sim.wait(b.tryLock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "quorum" } });
+});
+
+test("redlock 283 and 169: without a majority close() resolves in a second, and finished work stays finished", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b] = sim.engines;
+  const held = await sim.wait(Promise.all([a.lease({ ttlMs: 10_000 }), a.lock("a"), a.election("e").campaign(), a.register("k", "")]));
+  const result = a.withLock("w", () => {
+    sim.isolate("n1");
+    return "finished";
+  });
+  assert.equal(await sim.wait(result), "finished");
+  const begunAt = sim.now;
+  await sim.wait(Promise.all(held.map((each) => each.close())));
+  assert.ok(sim.now - begunAt < 1_500);
+  for (const tell of [() => held[0].revoke(), () => held[1].release(), () => held[2].resign()])
+    await assert.rejects(sim.wait(tell()), { code: /TIMEOUT|UNAVAILABLE/ });
+  await sim.advance(10_000);
+  assert.equal(await sim.wait(b.count({ all: true })), 0);
+});
+
+test("etcd3 158 and 176: an election has one leader after an outage of all members", async (context) => {
+  const sim = await Replicas.open(context);
+  const signals: AbortSignal[] = [];
+  for (const engine of sim.engines) {
+    const campaign = engine.election("e").campaign({ ttlMs: 2_000 });
+    campaign.then(({ signal }) => signals.push(signal), assert.ifError);
+  }
+  await sim.advance(1_000);
+  sim.isolate("n1", "n2", "n3");
+  await sim.advance(30_000);
+  sim.network.heal();
+  await sim.advance(30_000);
+  assert.deepEqual(
+    signals.map(({ aborted }) => aborted),
+    [true, false],
+  );
+  assert.equal(await sim.wait(sim.engines[0].count({ prefix: "e/" })), 2, "the third candidate has queued again");
+});
+
+test("bull 1416: a holder that was paused or suspended knows it before any timer has fired", async (context) => {
+  for (const [stop, goOn] of [
+    ["pause", "resume"],
+    ["suspend", "wake"],
+  ] as const) {
+    const sim = await Replicas.open(context);
+    const [a, b] = sim.engines;
+    const lock = await sim.wait(a.lock("a"));
+    sim[stop](sim.node("n1"));
+    await sim.wait(b.lock("a"));
+    sim[goOn](sim.node("n1"));
+    assert.equal(lock.remainingMs(), 0);
+    assert.ok(lock.signal.aborted);
+    await assert.rejects(lock.txn({}), code("LOST"));
+  }
+});
+
+test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up to appLagMsMax", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:" });
+  const [kept, strict] = await Promise.all([engine.lock("a", { ttlMs: 2_000 }), engine.lock("b", { ttlMs: 2_000, appLagMsMax: 100 })]);
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_200);
+  assert.throws(strict.throwIfLost, code("LOST"));
+  assert.ok((await kept.txn({})).succeeded);
+});
+
+test("a closing client ends its waiters and observers, and releases each lock when its work has settled", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b] = sim.engines;
+  await sim.wait(Promise.all([a.lock("plain"), b.lock("busy"), a.register("here", "")]));
+  const cleanup = gate();
+  const working = assert.rejects(
+    a.withLock("work", ({ signal }) => abortOf(signal).then(() => cleanup.opened)),
+    code("LOST"),
+  );
+  const waiting = assert.rejects(a.lock("busy"), code("CLOSED"));
+  const observer = a.election("none").observe()[Symbol.asyncIterator]();
+  const observed = observer.next().then(() => observer.next());
+  await sim.advance(100);
+  const begun = assert.rejects(a.lock("begun"), code("CLOSED"));
+  const closed = a.close();
+  await assert.rejects(a.lock("late"), code("CLOSED"));
+  await sim.advance(1_000);
+  const names = async (): Promise<unknown> => (await sim.wait(b.range({ all: true }))).kvs.map(({ key }) => key.split("/")[0]);
+  assert.deepEqual(await names(), ["busy", "work"]);
+  cleanup.open();
+  await sim.wait(Promise.all([closed, working, waiting, begun]));
+  assert.deepEqual(await names(), ["busy"]);
+  assert.equal((await observed).done, true);
+});
+
+test("a candidate of another client counts, however that prints the id of its lease", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a] = sim.engines;
+  for (const [id, suffix] of [
+    ["ff", "ff"],
+    ["fe", "254"],
+    ["fffffffffffffff0", "-10"],
+  ]) {
+    const lease = await sim.wait(a.lease({ id, ttlMs: 10_000 }));
+    await sim.wait(a.put(`a/${suffix}`, "", { lease }));
+    await assert.rejects(sim.wait(a.lock("a", { timeoutMs: 100 })), { message: new RegExp(`held by a/${suffix}$`) });
+    await sim.wait(lease.revoke());
+  }
+});

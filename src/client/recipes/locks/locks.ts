@@ -1,0 +1,88 @@
+/** The calls lock(), tryLock() and withLock(). The interface Recipes describes them. */
+import { checkOptions, checkSignal, checkTimeout } from "../../checks.ts";
+import type { CallOptions } from "../../kv.ts";
+import type { Lock, LockOptions } from "../../lock.ts";
+import { closedError } from "../failures.ts";
+import type { Scope } from "../scope.ts";
+import { Acquisition, type Patience } from "./acquisition.ts";
+import type { Candidate } from "./candidate.ts";
+import { HeldLock } from "./held-lock.ts";
+import { checkCallback, HOLDING_OPTIONS, toLockRequest, type LockRequest } from "./lock-request.ts";
+
+/** By default a waiter outlasts the lease of a crashed holder by this time. */
+const WAIT_BEYOND_TTL_MS = 5_000;
+export const LOCK_OPTIONS: ReadonlySet<string> = new Set([...HOLDING_OPTIONS, "signal", "timeoutMs"]);
+
+export async function takeLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock> {
+  const request = checked(name, options);
+  return new HeldLock((await acquire(scope, request, patienceOf(options, request.ttlMs + WAIT_BEYOND_TTL_MS)))!);
+}
+
+export async function tryLock(scope: Scope, name: string, options: LockOptions = {}): Promise<Lock | undefined> {
+  const holder = await acquire(scope, checked(name, options), { ...patienceOf(options, scope.host.timeoutMs), isTry: true });
+  return holder === undefined ? undefined : new HeldLock(holder);
+}
+
+export async function withLock<T>(scope: Scope, name: string, options: LockOptions, work: (lock: Lock) => T): Promise<Awaited<T>> {
+  const request = checked(name, options);
+  checkCallback(work, "fn");
+  let onSettled!: () => void;
+  const settled = new Promise<void>((resolve) => (onSettled = resolve));
+  const holder = (await acquire(scope, request, patienceOf(options, request.ttlMs + WAIT_BEYOND_TTL_MS), settled))!;
+  try {
+    holder.throwIfLost();
+    const result = await work(new HeldLock(holder));
+    await holder.finish();
+    // The key is gone, so the caller need not wait for the end of the lease.
+    holder.close().then(onSettled, onSettled);
+    return result;
+  } catch (error) {
+    await holder.close();
+    onSettled();
+    throw error;
+  }
+}
+
+function checked(name: string, options: LockOptions): LockRequest {
+  checkOptions(options, LOCK_OPTIONS, "options");
+  return toLockRequest(name, options);
+}
+
+/** Throws INVALID_ARGUMENT. */
+export function patienceOf({ timeoutMs, signal }: CallOptions, defaultMs: number): Patience {
+  checkTimeout(timeoutMs);
+  checkSignal(signal);
+  return { timeoutMs: timeoutMs ?? defaultMs, signal };
+}
+
+/**
+ * Acquires a lock that ends with its client. With `settled`, a closing client aborts the signal at
+ * once, but releases the lock only after that promise has resolved.
+ */
+export async function acquire(
+  scope: Scope,
+  request: LockRequest,
+  patience: Patience,
+  settled?: Promise<void>,
+): Promise<Candidate | undefined> {
+  const acquisition = new Acquisition(scope, request, patience);
+  let holder: Candidate | undefined;
+  const owned = {
+    close: async (): Promise<void> => {
+      acquisition.ending.end(() => closedError("the client"));
+      holder?.lose("its client was closed");
+      if (holder !== undefined) await settled;
+      await acquisition.leave();
+    },
+  };
+  const forget = (): void => scope.forget(owned);
+  scope.own(owned);
+  try {
+    holder = await acquisition.run();
+    return holder;
+  } finally {
+    if (holder === undefined) acquisition.leave().then(forget, forget);
+    else if (settled === undefined) holder.ending.onEnd(forget);
+    else settled.then(forget, forget);
+  }
+}

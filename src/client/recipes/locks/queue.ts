@@ -1,0 +1,120 @@
+/**
+ * Puts a candidate into the queue of a name, and waits until it is the oldest.
+ *
+ * Nobody can become older than a key that exists. So a waiter that knows all older candidates only
+ * counts them off in a watch, and takes over without another round trip. The same watch shows its
+ * own key, so it cannot take over at a revision at which that is gone. A waiter far back in the
+ * queue watches one key ahead of it, and then looks again.
+ */
+import { EngineError } from "../../../errors.ts";
+import type { Primitives } from "../../client.ts";
+import type { KeyValue, LeaseId, RangeResult, Revision } from "../../kv.ts";
+import type { WatchBatch } from "../../watch.ts";
+import { isLeaseMissing } from "../failures.ts";
+import type { Scope } from "../scope.ts";
+import { Candidate, KEY_GONE } from "./candidate.ts";
+import { departedBy, isCandidate, keyOfCandidate, LOOK_KEYS_MAX, readHolder, suffixOf } from "./candidates.ts";
+import type { LockRequest } from "./lock-request.ts";
+
+/** The candidates before one's own, as of a revision. */
+export interface Ahead {
+  /** The oldest comes first. The list is empty only if there is none. */
+  readonly older: readonly KeyValue[];
+  /** Says that the list has all of them. */
+  readonly isComplete: boolean;
+  readonly revision: Revision;
+}
+
+export interface Enqueued {
+  readonly candidate: Candidate;
+  /** It is undefined if the name has too many keys to tell at once. */
+  readonly ahead: Ahead | undefined;
+}
+
+/** Grants a lease, puts its key and reads the queue, all in one round trip. */
+export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, timeoutMs: number): Promise<Enqueued> {
+  const { client } = scope;
+  const { name, value, ttlMs, appLagMsMax } = request;
+  // The range comes first, so that every key in it is older.
+  const success = [
+    { range: { prefix: `${name}/` }, limit: LOOK_KEYS_MAX },
+    { put: keyOfCandidate(name, id), value, lease: id },
+  ] as const;
+  const [granted, put] = await Promise.allSettled([
+    client.lease({ id, ttlMs, appLagMsMax, timeoutMs }),
+    client.txn({ success }, { timeoutMs }),
+  ]);
+  if (granted.status === "rejected") {
+    // If only the answer got lost, a key without a holder would block the name for ttlMs.
+    if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) client.leases.revoke(id).catch(() => {});
+    throw granted.reason;
+  }
+  try {
+    if (put.status === "rejected" && !isLeaseMissing(put.reason)) throw put.reason;
+    // On the way to etcd the transaction can overtake the grant.
+    const { revision, results } = put.status === "fulfilled" ? put.value : await client.txn({ success }, { timeoutMs });
+    const candidate = new Candidate(scope, request, granted.value, revision);
+    const page = results[0]!;
+    return { candidate, ahead: page.more ? undefined : aheadIn({ ...page, revision }, candidate) };
+  } catch (error) {
+    await granted.value.close();
+    throw error;
+  }
+}
+
+function aheadIn({ kvs, more, revision }: RangeResult, { request, token }: Candidate): Ahead {
+  const older = kvs.filter((kv) => kv.createRevision < token && isCandidate(request.name, kv));
+  return { older: older.toSorted((a, b) => a.createRevision - b.createRevision), isComplete: !more, revision };
+}
+
+/** Reads the nearest older candidates. Throws LOST if the candidate's own key is gone. */
+export async function lookAhead(client: Primitives, candidate: Candidate): Promise<Ahead> {
+  const { token } = candidate;
+  const { name } = candidate.request;
+  // The client may read "eventual" by default. Any answer that includes the own put is safe.
+  const fresh = { minRevision: token };
+  const page = await client.range(
+    { prefix: `${name}/` },
+    { ...fresh, sortBy: "createRevision", order: "descending", maxCreateRevision: token, limit: LOOK_KEYS_MAX },
+  );
+  if (page.kvs[0]?.createRevision === token && isCandidate(name, page.kvs[0])) {
+    const ahead = aheadIn(page, candidate);
+    if (ahead.isComplete || ahead.older.length > 0) return ahead;
+    const { holder, revision } = await readHolder(client, name, fresh);
+    if (holder?.createRevision === token) return { older: [], isComplete: true, revision };
+    if (holder !== undefined && holder.createRevision < token) return { older: [holder], isComplete: false, revision };
+  }
+  candidate.lose(KEY_GONE);
+  throw candidate.ending.reason!;
+}
+
+/**
+ * Waits until the queue has moved. Resolves with an empty list if it is the candidate's turn, and
+ * with undefined if it must look again. Throws LOST.
+ */
+export async function moveUp(client: Primitives, candidate: Candidate, ahead: Ahead): Promise<Ahead | undefined> {
+  const { name } = candidate.request;
+  const { older, isComplete } = ahead;
+  const own = candidate.key.slice(name.length + 1);
+  const awaited = new Set((isComplete ? older : older.slice(0, 1)).map((kv) => suffixOf(name, kv)));
+  let { revision } = ahead;
+  const areGone = (batch: WatchBatch): boolean => {
+    if (batch.kind !== "events") return false;
+    revision = batch.revision;
+    for (const event of batch.events) {
+      const departed = departedBy(name, event);
+      if (departed === own) candidate.lose(KEY_GONE);
+      else if (departed !== undefined) awaited.delete(departed);
+    }
+    return awaited.size === 0 && batch.more !== true;
+  };
+  const target = isComplete ? { prefix: `${name}/` } : older[0]!.keyBytes;
+  try {
+    await candidate.ending.read(client.watch(target, { fromRevision: revision + 1, progressMs: 0 }), areGone);
+  } catch (error) {
+    if (EngineError.is(error, "COMPACTED")) return undefined;
+    throw error;
+  }
+  candidate.throwIfLost();
+  return isComplete && awaited.size === 0 ? { older: [], isComplete, revision } : undefined;
+}

@@ -1,0 +1,132 @@
+/** The promises of jobs and presence that every client keeps, also one of a real etcd. */
+import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../host/test/until.ts";
+import type { ClientCase } from "./client-suite.ts";
+import { code } from "./failing.ts";
+import { abortOf, gate, queued } from "./waiting.ts";
+
+export const jobSuite: readonly ClientCase[] = [
+  {
+    name: "a singleton is handed over only after its function has settled, which can write until then",
+    run: async (client) => {
+      const cleanup = gate();
+      const first = client.singleton("one", async ({ signal, txn }) => {
+        await abortOf(signal);
+        await cleanup.opened;
+        await txn({ success: [{ put: "one-checkpoint", value: "saved" }] });
+      });
+      await until(() => first.state === "running");
+      const found: (string | undefined)[] = [];
+      const second = client.singleton("one", { onReturn: "stop" }, async () => found.push((await client.get("one-checkpoint"))?.text()));
+      await queued(client, "one", 2);
+      await assert.rejects(first.close({ timeoutMs: 50 }), code("TIMEOUT"));
+      assert.deepEqual([first.state, second.state], ["stopping", "waiting"]);
+      cleanup.open();
+      await first.close();
+      await until(() => second.state === "closed");
+      assert.deepEqual([first.state, found], ["closed", ["saved"]]);
+      await queued(client, "one", 0);
+    },
+  },
+  {
+    name: "a singleton restarts after it has returned, thrown or lost its lock, and each error is told once",
+    run: async (client) => {
+      const errors: unknown[] = [];
+      let runs = 0;
+      const job = client.singleton("again", { restartDelayMs: 1, onError: (error) => errors.push(error) }, async ({ signal }) => {
+        if (++runs === 1) return;
+        if (runs === 2) throw new RangeError("its own");
+        if (runs === 3) await client.delete({ prefix: "again/" });
+        await sleep(60_000, undefined, { signal });
+      });
+      await until(() => runs === 4);
+      await job.close();
+      assert.equal(errors.length, 2);
+      assert.ok(errors[0] instanceof RangeError);
+      code("LOST")(errors[1]);
+    },
+  },
+  {
+    name: "the error of a job becomes a process warning if there is no onError, or if that fails too",
+    run: async (client) => {
+      const causes: unknown[] = [];
+      const onWarning = (warning: Error): number => causes.push(warning.name === "DEngineWarning" && warning.cause);
+      process.on("warning", onWarning);
+      const [own, second] = [new Error("expected by this test"), new Error("expected by this test, too")];
+      const jobs = [
+        client.singleton("loud", () => Promise.reject(own)),
+        client.singleton("louder", { onError: () => Promise.reject(second) }, () => Promise.reject(new Error("handled"))),
+      ];
+      await until(() => causes.includes(own) && causes.includes(second));
+      await Promise.all(jobs.map((job) => job.close()));
+      process.off("warning", onWarning);
+    },
+  },
+  {
+    name: "each tick of a schedule is started once or reported, also when the job is handed over",
+    run: async (client) => {
+      const ticks: number[] = [];
+      const ranOn: number[] = [];
+      const note = ({ scheduledAt }: { readonly scheduledAt: Date }): number => ticks.push(scheduledAt.getTime());
+      const jobs = [0, 1].map((replica) =>
+        client.schedule("often", { everyMs: 50, onSkipped: note }, (context) => [note(context), ranOn.push(replica)]),
+      );
+      await until(() => ranOn.length >= 3);
+      await jobs[ranOn[0]!]!.close();
+      await until(() => ranOn.at(-2) !== ranOn[0]);
+      await Promise.all(jobs.map((job) => job.close()));
+      assert.deepEqual(
+        ticks,
+        ticks.map((_, at) => ticks[0]! + 50 * at),
+      );
+      assert.equal(jobs[0]!.nextAt, undefined);
+    },
+  },
+  {
+    name: "a registered key comes back with its latest value after its lease or itself was removed",
+    run: async (client) => {
+      const presence = await client.register("service/a", "one");
+      assert.deepEqual([presence.key, presence.state], ["service/a", "present"]);
+      await Promise.all([presence.update("two"), presence.update("three")]);
+      const isBack = async (): Promise<boolean> => (await client.get("service/a"))?.text() === "three" && presence.state === "present";
+      await client.leases.revoke((await client.get("service/a"))!.lease!);
+      await until(isBack);
+      await client.delete("service/a");
+      await until(isBack);
+      await presence.close();
+      assert.equal(presence.state, "closed");
+      await queued(client, "service", 0);
+      await assert.rejects(presence.update("four"), code("CLOSED"));
+    },
+  },
+  {
+    name: "a registered key is never taken back from another process",
+    run: async (client) => {
+      const oldest = await client.register("shared", "oldest");
+      await using older = await client.register("shared", "older");
+      const newer = await client.register("shared", "newer");
+      await until(() => older.state === "absent");
+      await older.update("older, updated");
+      await oldest.close();
+      const kv = await client.get("shared");
+      assert.deepEqual([kv?.text(), kv?.version], ["newer", 3]);
+      await newer.close();
+      await until(async () => (await client.get("shared"))?.text() === "older, updated");
+    },
+  },
+  {
+    name: "jobs and presence refuse bad arguments at the call",
+    run: async (client) => {
+      const invalid = code("INVALID_ARGUMENT");
+      const work = (): void => {};
+      for (const options of [null, { onReturn: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])
+        assert.throws(() => client.singleton("unfit", options as never, work), invalid);
+      for (const when of [undefined, null, {}, "nightly", { everyMs: 1_000, missed: "some" }, { everyMs: 1_000, onSkipped: 1 }])
+        assert.throws(() => client.schedule("unfit", when as never, work), invalid);
+      assert.throws(() => client.singleton("unfit", undefined as never), invalid);
+      await assert.rejects(client.register("", "value"), invalid);
+      await assert.rejects(client.register("unfit", {} as never), invalid);
+    },
+  },
+];

@@ -1,0 +1,215 @@
+/** The promises of locks and elections that every client keeps, also one of a real etcd. */
+import assert from "node:assert/strict";
+import { hostname } from "node:os";
+import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../host/test/until.ts";
+import type { ClientCase } from "./client-suite.ts";
+import { code } from "./failing.ts";
+import { abortOf, gate, queued } from "./waiting.ts";
+
+/** No lease with this time to live runs out or is renewed during a test. */
+const LONG = { ttlMs: 600_000 };
+
+export const lockSuite: readonly ClientCase[] = [
+  {
+    name: "a lock is the key NAME/LEASE, its token is the key's create revision, and a release leaves nothing",
+    run: async (client) => {
+      const lock = await client.lock("scheme");
+      const kv = (await client.get(lock.key))!;
+      assert.equal(lock.key, `scheme/${BigInt(`0x${kv.lease}`).toString(16)}`);
+      assert.deepEqual([lock.name, lock.token, kv.text()], ["scheme", kv.createRevision, `${hostname()}/${process.pid}`]);
+      assert.ok(lock.remainingMs() > 0 && lock.remainingMs() <= 9_000);
+      assert.equal(await client.tryLock("scheme"), undefined);
+      await queued(client, "scheme", 1);
+      const { signal } = lock;
+      const released = lock.release();
+      assert.ok(signal.aborted, "the signal aborts before the release has left");
+      await released;
+      await lock.release();
+      assert.equal(lock.remainingMs(), 0);
+      assert.throws(lock.throwIfLost, { code: "LOST", details: { what: "lock", name: "scheme", token: lock.token } });
+      assert.equal(await client.leases.get(kv.lease!), undefined);
+      await using again = await client.tryLock("scheme");
+      assert.ok(again!.token > lock.token);
+    },
+  },
+  {
+    name: "forty callers hold one lock one after another, with rising tokens",
+    run: async (client) => {
+      const tokens: number[] = [];
+      const add = async ({ token }: { readonly token: number }): Promise<void> => {
+        tokens.push(token);
+        await client.put("forty-sum", String(Number((await client.get("forty-sum"))?.text() ?? 0) + 1));
+      };
+      await Promise.all(Array.from({ length: 40 }, () => client.withLock("forty", LONG, add)));
+      assert.equal((await client.get("forty-sum"))?.text(), "40");
+      assert.ok(tokens.every((token, at) => token > (tokens[at - 1] ?? 0)));
+      await queued(client, "forty", 0);
+    },
+  },
+  {
+    name: "other keys below the name of a lock hold nobody up, and hide no holder",
+    run: async (client) => {
+      await using lease = await client.lease(LONG);
+      const clutter = (part: string): Promise<unknown> =>
+        client.txn({ success: Array.from({ length: 40 }, (_, at) => ({ put: `other/${part}${at}`, value: "", lease })) });
+      await client.put(Buffer.from("other/\xff", "latin1"), "");
+      await using inner = await client.lock("other/inner");
+      await (await client.tryLock("other"))!.release();
+      await clutter("a");
+      const first = (await client.tryLock("other"))!;
+      await clutter("b");
+      assert.equal(await client.tryLock("other"), undefined);
+      assert.equal((await client.election("other").leader())?.key, first.key);
+      await queued(client, "other", 83);
+      const second = client.lock("other");
+      await queued(client, "other", 84);
+      await first.release();
+      await (await second).release();
+      inner.throwIfLost();
+    },
+  },
+  {
+    name: "the signal of a lock aborts at once if its key is deleted or replaced, or its lease is revoked",
+    run: async (client) => {
+      const ways = [
+        (key: string) => client.delete(key),
+        (key: string) => client.put(key, "without a lease"),
+        (key: string) => client.leases.revoke(key.slice("broken/".length)),
+      ];
+      for (const breakLock of ways) {
+        await using lock = await client.lock("broken", LONG);
+        const { signal } = lock;
+        await breakLock(lock.key);
+        await until(() => signal.aborted);
+        code("LOST")(signal.reason);
+      }
+    },
+  },
+  {
+    name: "neither branch of a lock's transaction runs without the lock",
+    run: async (client) => {
+      await using lock = await client.lock("guard", LONG);
+      const txn = {
+        compare: [{ key: "guarded", exists: false }],
+        success: [{ put: "guarded", value: "success" }],
+        failure: [{ put: "guarded", value: "failure" }, { get: "guarded" }],
+      } as const;
+      assert.equal((await lock.txn(txn)).succeeded, true);
+      const second = await lock.txn(txn);
+      assert.ok(!second.succeeded && second.results[1]?.modRevision === second.revision);
+      // Both leave before the holder can hear of the deletion. etcd may apply them in either order.
+      const [deleted] = await Promise.all([client.delete(lock.key), lock.txn(txn).catch(code("LOST"))]);
+      await assert.rejects(lock.txn(txn), { code: "LOST", mayHaveApplied: false });
+      assert.ok((await client.get("guarded"))!.modRevision < deleted.revision);
+    },
+  },
+  {
+    name: "a waiter that gives up leaves the queue and lets nobody pass the holder, whom TIMEOUT names",
+    run: async (client) => {
+      const [own, other] = [new AbortController(), new AbortController()];
+      const holder = await client.lock("busy", { ...LONG, owner: "the billing pod", signal: own.signal });
+      own.abort();
+      const impatient = client.lock("busy", { signal: other.signal });
+      await queued(client, "busy", 2);
+      const late = client.lock("busy", { timeoutMs: 300 });
+      other.abort();
+      await assert.rejects(impatient, code("ABORTED"));
+      const details = { timeoutMs: 300, waitedFor: "lock", holder: "the billing pod" };
+      await assert.rejects(late, { code: "TIMEOUT", details, message: /the billing pod/ });
+      await queued(client, "busy", 1);
+      holder.throwIfLost();
+      await holder.release();
+    },
+  },
+  {
+    name: "a waiter whose key is deleted together with the holder's queues again",
+    run: async (client) => {
+      await using first = await client.lock("swept", LONG);
+      const waiter = client.lock("swept", LONG);
+      await queued(client, "swept", 2);
+      const { revision } = await client.delete({ prefix: "swept/" });
+      await using second = await waiter;
+      assert.ok(second.token > revision && first.signal.aborted);
+    },
+  },
+  {
+    name: "withLock rejects with the function's own error, or else with LOST if the lock was lost",
+    run: async (client) => {
+      assert.equal(await client.withLock("with", () => 7), 7);
+      await client.withLock("with", (lock) => lock.release());
+      const returns = client.withLock("with", ({ key }) => client.delete(key));
+      await assert.rejects(returns, code("LOST"));
+      const throws = client.withLock("with", async ({ key, signal }) => {
+        await client.delete(key);
+        await abortOf(signal);
+        throw new RangeError("its own");
+      });
+      await assert.rejects(throws, RangeError);
+    },
+  },
+  {
+    name: "heldMsMax takes the lock from a function that hangs, and withLock still waits for the function",
+    run: async (client) => {
+      const hang = gate();
+      let signal: AbortSignal | undefined;
+      const hung = client.withLock("hung", { ...LONG, heldMsMax: 200 }, (lock) => {
+        signal = lock.signal;
+        return hang.opened;
+      });
+      await until(() => signal !== undefined);
+      await client.withLock("hung", () => assert.match(String(signal!.reason), /heldMsMax/));
+      assert.equal(await Promise.race([hung, sleep(10, "pending")]), "pending");
+      hang.open();
+      await assert.rejects(hung, code("LOST"));
+    },
+  },
+  {
+    name: "an election has one leader at a time, and observers see its value",
+    run: async (client) => {
+      const election = client.election("vote");
+      const stop = new AbortController();
+      const observer = election.observe({ signal: stop.signal })[Symbol.asyncIterator]();
+      const next = async (): Promise<string | undefined> => {
+        const result = await observer.next();
+        return result.done === true ? "done" : result.value?.text();
+      };
+      assert.equal(await next(), undefined);
+      const first = await election.campaign({ value: "one" });
+      assert.equal(await next(), "one");
+      const campaign = election.campaign({ value: "two" });
+      await queued(client, "vote", 2);
+      await first.proclaim("one is ready");
+      assert.equal(await next(), "one is ready");
+      first.throwIfLost();
+      await first.resign();
+      const second = await campaign;
+      assert.equal(await next(), "two");
+      assert.equal((await election.leader())?.createRevision, second.token);
+      await assert.rejects(first.proclaim("late"), { code: "LOST", details: { what: "leadership", name: "vote", token: first.token } });
+      await second.resign();
+      assert.equal(await next(), undefined);
+      const last = next();
+      stop.abort();
+      assert.equal(await last, "done");
+    },
+  },
+  {
+    name: "locks and elections refuse bad arguments, and leave no key",
+    run: async (client) => {
+      const invalid = code("INVALID_ARGUMENT");
+      for (const name of ["", undefined, 7, "\ud800"]) await assert.rejects(client.lock(name as never), invalid);
+      for (const options of [null, { ttl: 1 }, { ttlMs: 0 }, { heldMsMax: Number.NaN }, { timeoutMs: -1 }, { signal: 1 }, { owner: 1 }]) {
+        await assert.rejects(
+          client.withLock("unfit", options as never, () => {}),
+          invalid,
+        );
+        await assert.rejects(client.election("unfit").campaign(options as never), invalid);
+      }
+      await assert.rejects(client.withLock("unfit", {} as never), invalid);
+      await assert.rejects(client.lock("unfit", { signal: AbortSignal.abort() }), code("ABORTED"));
+      assert.throws(() => client.election(""), invalid);
+      assert.equal(await client.count({ prefix: "unfit/" }), 0);
+    },
+  },
+];
