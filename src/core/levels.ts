@@ -22,11 +22,17 @@ export interface FeatureLevel {
 
 /** The first stands for level 1. Levels that were released never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
-  // Level 1 is everything in the first release.
+  // Level 1 has the data, in a cluster of the members that have founded it.
   { since: "0.1.0", operationMax: 14 },
-  // Level 2 adds increments, and several times to live in one transaction.
+  // Level 2 adds increments, several times to live in one transaction, and MEMBERS_LEVEL.
   { since: "0.2.0", operationMax: 15 },
 ];
+
+/**
+ * From this level on, nodes join, and members tell each other their priorities and the hashes of
+ * their data. Heartbeats tell all that is committed, and urgent writes are forwarded apart.
+ */
+export const MEMBERS_LEVEL = 2;
 
 /** The highest level that this program knows. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;

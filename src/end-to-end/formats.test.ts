@@ -279,8 +279,14 @@ test("messages of consensus are read back", () => {
 });
 
 test("node frames are read back", () => {
-  assert.deepEqual(decodeForward(example("forward")), { term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true });
-  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isUrgent: false, next: 2 });
+  assert.deepEqual(decodeForward(example("forward")), {
+    term: 3,
+    ordinal: 1,
+    record: Uint8Array.of(0xaa, 0xbb),
+    isUrgent: true,
+    isApart: false,
+  });
+  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isApart: false, next: 2 });
   assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
   assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
   const answer = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };

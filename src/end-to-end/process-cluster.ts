@@ -126,6 +126,11 @@ export class NodeProcess<Order> {
     this.#options = options;
   }
 
+  /** Returns a second process with the same options. It does not run yet. */
+  twin(): NodeProcess<Order> {
+    return new NodeProcess(this.name, this.#options);
+  }
+
   get isRunning(): boolean {
     return this.#child !== undefined;
   }

@@ -1,11 +1,12 @@
 /**
  * This program runs a node for upgrade.process.test.ts. It imports the engine by its path, so that
- * the test can build it from changed sources, as the next version.
+ * the test can build it from other sources, as the earlier or the next version.
  *
  * node upgrade-process.js OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */
+import { writeFile } from "node:fs/promises";
 import { Engine, type EngineOptions } from "../index.ts";
 import { serveOrders, tell, type CommonOrder, type Leadership } from "./process-cluster.ts";
 
@@ -17,6 +18,9 @@ export type UpgradeOrder =
   /** The answer has the values of all keys, without repeats, and how many keys there are. */
   | { readonly kind: "values" }
   | { readonly kind: "hash"; readonly revision: number | undefined }
+  | { readonly kind: "backup"; readonly file: string }
+  /** Makes this node the leader. */
+  | { readonly kind: "lead" }
   | { readonly kind: "finishUpgrade" }
   | { readonly kind: "featureLevels" }
   /** The answer has the address of each member for other members. */
@@ -49,11 +53,19 @@ async function write(prefix: string): Promise<void> {
   }
 }
 
+/** Renewals are urgent writes, which travel to the leader in another way than puts. */
+async function renew(): Promise<void> {
+  const lease = await engine.lease({ ttlMs: 60_000 });
+  while (isWriting) await lease.renew();
+  await lease.revoke();
+}
+
 async function carryOut(order: UpgradeOrder): Promise<unknown> {
   switch (order.kind) {
     case "write":
       isWriting = true;
       clients = Array.from({ length: order.clients }, (_, client) => write(`${order.prefix}/${client}`));
+      clients = [...clients, renew().catch((error: unknown) => void errors.push(`a lease: ${String(error)}`))];
       return undefined;
     case "stop": {
       isWriting = false;
@@ -69,6 +81,10 @@ async function carryOut(order: UpgradeOrder): Promise<unknown> {
     }
     case "hash":
       return engine.maintenance.hash({ revision: order.revision });
+    case "backup":
+      return writeFile(order.file, engine.maintenance.backup());
+    case "lead":
+      return engine.cluster.moveLeader(engine.memberId);
     case "finishUpgrade":
       return engine.cluster.finishUpgrade();
     case "featureLevels":

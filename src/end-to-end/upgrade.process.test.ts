@@ -1,17 +1,22 @@
 /**
- * A rolling upgrade. Three processes write all the time, and are started again with the next
- * version, one by one. That version is made of the present sources by a few changes, and has a new
- * command. Then the upgrade is finished, or all of them go back.
+ * Rolling upgrades and restarts. Three processes write all the time, and are started again one by
+ * one. The earlier version comes from Git's history. The next version is made of the present
+ * sources by a few changes, and has a new command.
  */
 import assert from "node:assert/strict";
-import { cpSync, renameSync } from "node:fs";
+import { cpSync, createReadStream, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
+import { FEATURE_LEVEL } from "../core/levels.ts";
 import { freeAddresses } from "../host/node-free-ports.ts";
-import type { EngineOptions, FeatureLevelState, HashResult, LogRecord } from "../index.ts";
+import { Engine, type EngineOptions, type FeatureLevelState, type HashResult, type LogRecord } from "../index.ts";
 import { buildEdited, type Edit } from "../testing/test/canary-bundle.ts";
+import { NEXT_EDITS, NEXT_LEVEL, NEXT_PUT, NEXT_VERSION } from "../testing/test/next-version.ts";
+import { VERSION } from "../version.ts";
+import { buildEarlier, LACKS_HISTORY } from "./test/earlier-version.ts";
 import { NodeProcess, OrderFailure, ProcessCluster } from "./process-cluster.ts";
 import type { UpgradeOrder, WrittenSoFar } from "./upgrade-process.ts";
 
@@ -22,27 +27,12 @@ const CLIENTS = 4;
 
 /** A put of the next version is a new command, which marks the value. */
 const NEXT: readonly Edit[] = [
-  {
-    file: "core/levels.ts",
-    find: '{ since: "0.1.0", operationMax: 14 },',
-    replace: '{ since: "0.1.0", operationMax: 14 }, { since: "0.2.0", operationMax: 15 },',
-  },
-  { file: "version.ts", find: 'VERSION = "0.1.0"', replace: 'VERSION = "0.2.0"' },
-  {
-    file: "core/kv/commands/command.ts",
-    find: "const known = KNOWN_FLAGS[op];",
-    replace: "const known = op === 15 ? 0 : KNOWN_FLAGS[op];",
-  },
-  {
-    file: "core/kv/commands/command.ts",
-    find: "this.#append(OP_PUT, flags,",
-    replace: "this.#append(this.#featureLevel >= 2 ? 15 : OP_PUT, flags,",
-  },
-  { file: "core/kv/machine/machine.ts", find: "const isPut = commands.op === OP_PUT;", replace: "const isPut = commands.op !== 4;" },
+  ...NEXT_EDITS,
+  { file: "version.ts", find: `VERSION = "${VERSION}"`, replace: `VERSION = "${NEXT_VERSION}"` },
   {
     file: "core/kv/machine/machine.ts",
     find: "this.table.value(kept).slice() : commands.value();",
-    replace: "this.table.value(kept).slice() : commands.op === 15 ? Uint8Array.of(...commands.value(), 0x32) : commands.value();",
+    replace: `this.table.value(kept).slice() : commands.op === ${NEXT_PUT} ? Uint8Array.of(...commands.value(), 0x32) : commands.value();`,
   },
 ];
 
@@ -89,8 +79,7 @@ class Upgrade {
   }
 
   /** Checks that all writes are there, and that all members have the same data. Returns the values. */
-  async check(t: TestContext): Promise<readonly string[]> {
-    const { nodes } = this.cluster;
+  async check(t: TestContext, nodes: readonly Node[] = this.cluster.nodes): Promise<readonly string[]> {
     for (const node of nodes) await this.stopWriting(node);
     const found: { readonly values: readonly string[]; readonly count: number }[] = [];
     // These reads are linearizable, so that each member has applied everything.
@@ -124,24 +113,98 @@ async function withUpgrade(
   { begins = () => PRESENT, ...more }: Pick<EngineOptions, "finishUpgradeAfterMs"> & { readonly begins?: (next: URL) => URL } = {},
 ): Promise<void> {
   const { file, close } = await buildEdited(NEXT, "end-to-end/upgrade-process.ts");
+  const next = pathToFileURL(file);
+  try {
+    // The threads have files of their own, which are of the present version.
+    await withCluster(begins(next), { thread: "inline", ...more }, (upgrade) => run(upgrade, next));
+  } finally {
+    await close();
+  }
+}
+
+async function withCluster(program: URL, engine: Partial<EngineOptions>, run: (upgrade: Upgrade) => Promise<void>): Promise<void> {
   const logs: LogRecord[] = [];
   const cluster = await ProcessCluster.create<UpgradeOrder>({
     nodes: 3,
-    // The threads have files of their own, which are of the present version.
-    engine: { thread: "inline", timeoutMs: 10_000, ...more },
-    program: begins(pathToFileURL(file)),
+    engine: { timeoutMs: 10_000, ...engine },
+    program,
     onTold: (_, what) => logs.push(what as LogRecord),
   });
   try {
     await cluster.start();
     const upgrade = new Upgrade(cluster, logs);
     for (const node of cluster.nodes) await upgrade.write(node);
-    await run(upgrade, pathToFileURL(file));
+    await run(upgrade);
   } finally {
     await cluster.close();
-    await close();
   }
 }
+
+test("a cluster of version 0.1 is upgraded, rolled back and upgraded for good", { timeout: 180_000, skip: LACKS_HISTORY }, async (t) => {
+  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-earlier-"));
+  t.after(() => rmSync(directory, { recursive: true, force: true }));
+  const earlier = await buildEarlier("end-to-end/upgrade-process.ts", directory);
+  await withCluster(earlier, {}, async (upgrade) => {
+    const [n1, n2, n3] = upgrade.cluster.nodes as readonly [Node, Node, Node];
+    const backup = path.join(directory, "backup");
+    await n1.ask({ kind: "backup", file: backup });
+    await Engine.restore({ from: createReadStream(backup), dataDir: path.join(directory, "restored") });
+    // While n1 is the only one of its version, each version leads the other.
+    const leadInTurns = async (node: Node): Promise<void> => {
+      for (const leader of node === n1 ? [n1, n2] : []) {
+        await leader.ask({ kind: "lead" });
+        await sleep(500);
+      }
+    };
+    await upgrade.roll(PRESENT, { onUp: leadInTurns });
+    await upgrade.roll(earlier, { onUp: leadInTurns });
+    await upgrade.roll(PRESENT, {
+      onUp: async (node) => {
+        if (node !== n3) await assert.rejects(n1.ask({ kind: "finishUpgrade" }), /REFUSED.*an older version still runs/);
+      },
+    });
+    assert.deepEqual(await levelsOf(n2), { cluster: 1, newest: FEATURE_LEVEL, heldBackBy: [] });
+
+    const [join, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+    const log = (record: LogRecord): void => upgrade.onTold("n4", record);
+    const n4 = await Engine.open({ dataDir: path.join(directory, "n4"), name: "n4", peer: { listen: own["n4"]! }, join, log });
+    try {
+      await upgrade.logged(/takes new members only after its upgrade is finished/);
+      assert.equal(await n2.ask({ kind: "finishUpgrade" }), FEATURE_LEVEL);
+      await n4.waitReady({ timeoutMs: 30_000 });
+    } finally {
+      await n4.close();
+    }
+    assert.deepEqual(await upgrade.check(t), ["written"]);
+  });
+});
+
+test("a rolling restart in which each member loses its disk fails no call", { timeout: 120_000 }, async (t) => {
+  await withCluster(PRESENT, { ifWiped: "replace" }, async (upgrade) => {
+    await upgrade.roll(PRESENT, { onDown: ({ name }) => rmSync(path.join(upgrade.cluster.directory, name), { recursive: true }) });
+    assert.deepEqual(await upgrade.check(t), ["written"]);
+  });
+});
+
+test("a rolling restart in which the new process starts first, as with pm2, fails no call", { timeout: 120_000 }, async (t) => {
+  await withCluster(PRESENT, { waitForDirMs: 60_000 }, async (upgrade) => {
+    const successors = upgrade.cluster.nodes.map((node) => node.twin());
+    try {
+      for (const [at, node] of upgrade.cluster.nodes.entries()) {
+        const successor = successors[at]!;
+        const opening = successor.start();
+        assert.equal(await Promise.race([opening, sleep(1_000, "it waits")]), "it waits");
+        await upgrade.stopWriting(node);
+        await Promise.all([node.close(), opening]);
+        await successor.ask({ kind: "leader" });
+        await upgrade.write(successor);
+      }
+      assert.deepEqual(await upgrade.check(t, successors), ["written"]);
+    } finally {
+      await Promise.all(successors.map((node) => node.kill()));
+    }
+  });
+});
 
 test("an upgrade member by member fails no call, and once it is finished, older versions are refused", { timeout: 120_000 }, async (t) => {
   await withUpgrade(async (upgrade, next) => {
@@ -155,27 +218,30 @@ test("an upgrade member by member fails no call, and once it is finished, older 
       onUp: async (node) => {
         if (node === n3) return;
         const older = node === n1 ? ["n2", "n3"] : ["n3"];
-        assert.deepEqual(await levelsOf(node), { cluster: 1, newest: 2, heldBackBy: older });
+        assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
         await assert.rejects(
           n2.ask({ kind: "finishUpgrade" }),
           (error) => error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
         );
       },
     });
-    assert.deepEqual(await levelsOf(n2), { cluster: 1, newest: 2, heldBackBy: [] });
-    assert.equal(await n2.ask({ kind: "finishUpgrade" }), 2);
-    assert.equal(await n1.ask({ kind: "finishUpgrade" }), 2);
+    assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+    assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
     await sleep(300);
     assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
 
     await n3.close();
-    await assert.rejects(n3.start(PRESENT), /needs feature level 2, and d-engine 0\.1\.0 knows only 1\. It was written by 0\.2\.0/);
+    await assert.rejects(
+      n3.start(PRESENT),
+      new RegExp(`level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}`),
+    );
     // Its directory as it was before the upgrade does not know of the level. But the others do.
     renameSync(directory, `${directory}-after`);
     renameSync(`${directory}-before`, directory);
     await n3.start(PRESENT);
     await upgrade.logged(
-      /a majority of the members refuses this one: the cluster has feature level 2, which needs d-engine 0\.2\.0 or later/,
+      /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
     );
     await n3.kill();
 
@@ -190,7 +256,7 @@ test("an upgrade member by member fails no call, and once it is finished, older 
     const n4 = new NodeProcess<UpgradeOrder>("n4", { program: PRESENT, args: [JSON.stringify(options)], onTold: upgrade.onTold });
     try {
       await n4.start();
-      await upgrade.logged(/has not joined its cluster yet .*needs d-engine 0\.2\.0 or later/);
+      await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
     } finally {
       await n4.kill();
     }
@@ -201,7 +267,7 @@ test("an upgrade finishes by itself when all members have run the newer version 
   const finishes = async (upgrade: Upgrade, next: URL): Promise<void> => {
     await upgrade.roll(next, {
       onUp: async (node) => {
-        if (node.name !== "n3") assert.equal((await levelsOf(node)).cluster, 1);
+        if (node.name !== "n3") assert.equal((await levelsOf(node)).cluster, FEATURE_LEVEL);
       },
     });
     await upgrade.logged(/the feature level has risen/);
@@ -213,7 +279,7 @@ test("an upgrade finishes by itself when all members have run the newer version 
 
 test("a new cluster begins at the newest level that all its members know", { timeout: 60_000 }, async (t) => {
   const isNewest = async (upgrade: Upgrade): Promise<void> => {
-    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: 2, newest: 2, heldBackBy: [] });
+    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: NEXT_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
     assert.deepEqual(await upgrade.check(t), ["written2"]);
   };
   await withUpgrade(isNewest, { begins: (next) => next });
@@ -224,6 +290,6 @@ test("all members can go back to the older version until the upgrade is finished
     await upgrade.roll(next);
     await upgrade.roll(PRESENT);
     assert.deepEqual(await upgrade.check(t), ["written"]);
-    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: 1, newest: 1, heldBackBy: [] });
+    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: FEATURE_LEVEL, newest: FEATURE_LEVEL, heldBackBy: [] });
   });
 });

@@ -1,21 +1,18 @@
 /**
  * An upgrade is finished while members crash, join and lose their links. The simulator runs the next
- * version, which has a new command. Its clusters begin at the present feature level, and raise it
+ * version, which has a new command. Its clusters begin at the first feature level, and raise it
  * by themselves after a second with all members.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { JOINS } from "./profiles.ts";
 import { buildSimulator, type Edit } from "./test/canary-bundle.ts";
+import { NEXT_EDITS, NEXT_PUT } from "./test/next-version.ts";
 
 const SEEDS = 5;
 
 const NEXT: readonly Edit[] = [
-  {
-    file: "core/levels.ts",
-    find: '{ since: "0.1.0", operationMax: 14 },',
-    replace: '{ since: "0.1.0", operationMax: 14 }, { since: "0.2.0", operationMax: 15 },',
-  },
+  ...NEXT_EDITS,
   {
     file: "node/members/founding.ts",
     find: "const commonLevel = Math.min(FEATURE_LEVEL, ...said.map(({ featureLevel }) => featureLevel));",
@@ -26,21 +23,10 @@ const NEXT: readonly Edit[] = [
     find: "const FINISH_UPGRADE_AFTER_MS = 86_400_000;",
     replace: "const FINISH_UPGRADE_AFTER_MS = 1_000;",
   },
-  // The new command is a put.
-  {
-    file: "core/kv/commands/command.ts",
-    find: "const known = KNOWN_FLAGS[op];",
-    replace: "const known = KNOWN_FLAGS[op === 15 ? OP_PUT : op];",
-  },
-  {
-    file: "core/kv/commands/command.ts",
-    find: "this.#append(OP_PUT, flags,",
-    replace: "this.#append(this.#featureLevel >= 2 ? 15 : OP_PUT, flags,",
-  },
   {
     file: "core/kv/machine/machine.ts",
-    find: "const isPut = commands.op === OP_PUT;",
-    replace: "globalThis.putsByOperation[commands.op]++; const isPut = commands.op !== 4;",
+    find: "const isPut = commands.op",
+    replace: "globalThis.putsByOperation[commands.op]++; const isPut = commands.op",
   },
 ];
 
@@ -49,11 +35,11 @@ test("the feature level rises while members crash and join, and all members hold
   let upgrades = 0;
   try {
     for (let seed = 1; seed <= SEEDS; seed++) {
-      const putsByOperation = new Array<number>(16).fill(0);
+      const putsByOperation = new Array<number>(NEXT_PUT + 1).fill(0);
       Object.assign(globalThis, { putsByOperation });
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       await simulate({ seed, profile: JOINS });
-      const [before, after] = [putsByOperation[1]!, putsByOperation[15]!];
+      const [before, after] = [putsByOperation[1]!, putsByOperation[NEXT_PUT]!];
       t.diagnostic(`seed ${seed}: the members have applied ${before} puts, and ${after} of the next version`);
       if (before > 0 && after > 0) upgrades++;
     }

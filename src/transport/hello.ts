@@ -141,7 +141,8 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
   if (protocolMin > protocolMax || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
   const texts: string[] = [];
   let at = FIXED_BYTES;
-  while (texts.length < 5) {
+  // The hello of version 0.1 ends before the fifth text.
+  while (texts.length < (at === body.byteLength ? 4 : 5)) {
     if (body.byteLength - at < 2) return undefined;
     const length = view.getUint16(at, true);
     if (length > TEXT_BYTES_MAX || body.byteLength - at - 2 < length) return undefined;
@@ -150,7 +151,7 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
     texts.push(text);
     at += 2 + length;
   }
-  const [clusterId, memberId, incarnation, name, peerAddress] = texts as [string, string, string, string, string];
+  const [clusterId, memberId, incarnation, name, peerAddress = ""] = texts as [string, string, string, string, string?];
   if (!isMemberId(memberId)) return undefined;
   const hello = { clusterId, memberId, incarnation, name, peerAddress, bootId, protocolMin, protocolMax, featureLevel, electionTimeoutMs };
   const hasWanted = body.byteLength >= at + 2 + ID_BYTES && view.getUint16(at, true) === ID_BYTES;

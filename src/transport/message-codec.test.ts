@@ -19,7 +19,7 @@ const configurations: fc.Arbitrary<Configuration> = fc
     name: fc.string({ maxLength: 20, unit: "grapheme" }),
     addresses: fc.array(fc.string({ maxLength: 20 }), { maxLength: 3 }),
     promotable: fc.boolean(),
-    featureLevel: fc.integer({ min: 1, max: 65_535 }),
+    featureLevel: fc.integer({ min: 1, max: 256 }),
   })
   .map(({ ids, places, name, addresses, promotable, featureLevel }) => {
     const sorted = [...ids].sort();

@@ -2,7 +2,7 @@
  * The encoding of a configuration. It is the payload of a "configuration" entry, and a part of
  * snapshots and of the offers of snapshots. Numbers are little-endian.
  *
- *   u8 version, u8 0, u16 feature level, then five lists (incoming, outgoing, learners,
+ *   u8 version, u8 feature level less one, then five lists (incoming, outgoing, learners,
  *   learnersNext, members), each a u16 count and its items.
  *   An id is its 8 bytes. A member is id, u8 flags (1: promotable, 2: isAdded), name, peer address,
  *   incarnation, u16 count and client addresses.
@@ -23,7 +23,7 @@ const CONFIGURATION_VERSION = 1;
 export const MEMBERS_MAX = 64;
 export const CLIENT_ADDRESSES_MAX = 16;
 const TEXT_UNITS_MAX = 1_024;
-const FEATURE_LEVEL_MAX = 65_535;
+const FEATURE_LEVEL_MAX = 256;
 
 /** Tells whether the value is the id of a member: a text of 16 lower-case hex digits. */
 export function isMemberId(id: unknown): id is MemberId {
@@ -46,8 +46,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
   assert(isWellFormed(configuration), "only a well-formed configuration is encoded");
   const writer = new Writer(new Uint8Array(encodedBytes(configuration)));
   writer.u8(CONFIGURATION_VERSION);
-  writer.u8(0);
-  writer.u16(configuration.featureLevel);
+  writer.u8(configuration.featureLevel - 1);
   for (const ids of [configuration.incoming, configuration.outgoing, configuration.learners, configuration.learnersNext]) {
     writer.u16(ids.length);
     for (const id of ids) writer.id(id);
@@ -71,8 +70,8 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
  */
 export function decodeConfiguration(bytes: Uint8Array): Configuration | undefined {
   const reader = new Reader(bytes);
-  if (reader.u8() !== CONFIGURATION_VERSION || reader.u8() !== 0) return undefined;
-  const featureLevel = reader.u16();
+  if (reader.u8() !== CONFIGURATION_VERSION) return undefined;
+  const featureLevel = reader.u8() + 1;
   const incoming = reader.ids();
   const outgoing = reader.ids();
   const learners = reader.ids();
@@ -117,7 +116,7 @@ export function isWellFormed(configuration: Configuration): boolean {
   return named.size === members.length && members.every((member) => named.has(member.id));
 }
 
-/** Tells whether the value can be a feature level: a whole number from 1 to 65,535. */
+/** Tells whether the value can be a feature level: a whole number from 1 to 256. */
 export function isFeatureLevel(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= FEATURE_LEVEL_MAX;
 }
@@ -138,7 +137,7 @@ function isAscending(ids: readonly MemberId[]): boolean {
 
 function encodedBytes(configuration: Configuration): number {
   const { incoming, outgoing, learners, learnersNext, members } = configuration;
-  let bytes = 4 + 5 * 2 + 8 * (incoming.length + outgoing.length + learners.length + learnersNext.length);
+  let bytes = 2 + 5 * 2 + 8 * (incoming.length + outgoing.length + learners.length + learnersNext.length);
   for (const member of members) {
     bytes += 8 + 1 + 2;
     for (const text of [member.name, member.peerAddress, member.incarnation, ...member.clientAddresses]) bytes += 2 + 2 * text.length;

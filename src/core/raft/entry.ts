@@ -34,6 +34,7 @@ export interface Entry {
 export const ENTRY_HEADER_BYTES = 32;
 export const ENTRY_VERSION = 1;
 
+/** The header counts the feature levels from 0: level 1 is stored as 0. */
 const FEATURE_LEVEL_AT = 6;
 
 const KINDS: readonly EntryKind[] = ["command", "configuration", "empty"];
@@ -44,7 +45,7 @@ export function sealEntry(record: Uint8Array, fields: Omit<Entry, "record">): En
   view.setUint32(0, record.byteLength - ENTRY_HEADER_BYTES, true);
   view.setUint8(4, ENTRY_VERSION);
   view.setUint8(5, KINDS.indexOf(fields.kind) + 1);
-  view.setUint16(FEATURE_LEVEL_AT, fields.featureLevel, true);
+  view.setUint16(FEATURE_LEVEL_AT, fields.featureLevel - 1, true);
   view.setFloat64(8, fields.index, true);
   view.setFloat64(16, fields.term, true);
   view.setFloat64(24, fields.clockMs, true);
@@ -57,7 +58,7 @@ export function sealEntry(record: Uint8Array, fields: Omit<Entry, "record">): En
  * version, so that a program knows an entry that is too new for it.
  */
 export function entryFeatureLevel(bytes: Uint8Array, offset: number): number {
-  return new DataView(bytes.buffer, bytes.byteOffset + offset, ENTRY_HEADER_BYTES).getUint16(FEATURE_LEVEL_AT, true);
+  return new DataView(bytes.buffer, bytes.byteOffset + offset, ENTRY_HEADER_BYTES).getUint16(FEATURE_LEVEL_AT, true) + 1;
 }
 
 /** Returns the payload: the bytes behind the header, as a view and not a copy. */
@@ -75,8 +76,8 @@ export function decodeEntry(bytes: Uint8Array, offset: number): Entry | undefine
   const view = new DataView(bytes.buffer, bytes.byteOffset + offset, ENTRY_HEADER_BYTES);
   const payloadBytes = view.getUint32(0, true);
   const kind = KINDS[view.getUint8(5) - 1];
-  const featureLevel = view.getUint16(FEATURE_LEVEL_AT, true);
-  if (view.getUint8(4) !== ENTRY_VERSION || kind === undefined || featureLevel === 0) return undefined;
+  const featureLevel = view.getUint16(FEATURE_LEVEL_AT, true) + 1;
+  if (view.getUint8(4) !== ENTRY_VERSION || kind === undefined) return undefined;
   const end = offset + ENTRY_HEADER_BYTES + payloadBytes;
   if (end > bytes.byteLength) return undefined;
   const index = view.getFloat64(8, true);

@@ -151,3 +151,9 @@ export type Message =
   | ReadIndexReply
   | TimeoutNow
   | InstallSnapshot;
+
+/** Completes a description that was read as JSON. Version 0.1 has left out its feature level, 1. */
+export function withFeatureLevel(meta: SnapshotMeta): SnapshotMeta {
+  const { featureLevel = 1 } = meta.configuration as Partial<Configuration>;
+  return { ...meta, configuration: { ...meta.configuration, featureLevel } };
+}

@@ -97,7 +97,7 @@ function create(isCopyBehind?: () => boolean): { readonly proposals: Proposals; 
 function forward(term: number, ordinal: number, bootId: number, bytes = 100, isUrgent = false): Uint8Array {
   const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes);
   writeBatchHeader(record, { origin: FOLLOWER, bootId, sequence: ordinal, commands: 1 });
-  return Buffer.concat(encodeForward({ term, ordinal, record, isUrgent }));
+  return Buffer.concat(encodeForward({ term, ordinal, record, isUrgent, isApart: isUrgent }));
 }
 
 test("a leader does not accept a batch of an earlier opening again after one of a later opening", () => {
@@ -252,7 +252,7 @@ test("a member forwards a bounded amount until it has applied some of it, but al
   for (let call = 1; call <= 10; call++) proposals.add(own(call, 3 << 20), 0);
   proposals.poll(raft, 0);
   assert.deepEqual(told.forwards, [1, 2, 3]);
-  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, next: 4 })[0]!);
+  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isApart: false, next: 4 })[0]!);
   proposals.poll(raft, 1);
   assert.equal(told.forwards.length, 3, "batches that the leader has received may still wait there");
   proposals.add(own(11, 100, true), 1);

@@ -20,6 +20,7 @@
  * have numbers in a session (node-session.ts). So the batch is proposed again. The members apply it
  * if they have not done so, and otherwise repeat their first answer.
  */
+import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -48,6 +49,8 @@ interface Batch {
    * The place of the batch among those that were forwarded in that term. 0 if it was proposed here.
    */
   ordinal: number;
+  /** The batch was forwarded on the lane of urgent batches. */
+  isApart: boolean;
   /** The numbers of the commands in this node's session. */
   stamp: Stamp | undefined;
   /**
@@ -89,7 +92,7 @@ export interface ProposalsOptions {
  * own. So they need not wait until the leader has room for long ones.
  */
 interface Lane {
-  readonly isUrgent: boolean;
+  readonly isApart: boolean;
   /** The ordinal of the next batch. */
   next: number;
   /** What the leader has not acknowledged, in the order of the ordinals. */
@@ -117,8 +120,8 @@ export class Proposals implements TurnPart, PendingCalls {
   #isOthersTurn = false;
   /** What was forwarded in #forwardTerm. */
   readonly #lanes: readonly [urgent: Lane, other: Lane] = [
-    { isUrgent: true, next: 1, sent: [] },
-    { isUrgent: false, next: 1, sent: [] },
+    { isApart: true, next: 1, sent: [] },
+    { isApart: false, next: 1, sent: [] },
   ];
   #forwardTerm = 0;
   #forwardTo: MemberId | undefined;
@@ -160,8 +163,8 @@ export class Proposals implements TurnPart, PendingCalls {
     return this.#lanes[0].sent.length > 0 || this.#lanes[1].sent.length > 0;
   }
 
-  #laneOf({ isUrgent }: { readonly isUrgent: boolean }): Lane {
-    return this.#lanes[isUrgent ? 0 : 1];
+  #laneOf({ isApart }: { readonly isApart: boolean }): Lane {
+    return this.#lanes[isApart ? 0 : 1];
   }
 
   /**
@@ -210,6 +213,7 @@ export class Proposals implements TurnPart, PendingCalls {
       record: call.record,
       term: 0,
       ordinal: 0,
+      isApart: false,
       stamp: undefined,
       isAgain: false,
       isUrgent: call.isUrgent === true,
@@ -382,12 +386,13 @@ export class Proposals implements TurnPart, PendingCalls {
       if (batch === undefined || !this.#hasRoom(batch, sequence)) continue;
       this.#writeHeader(batch, sequence, now);
       batch.term = raft.term;
+      // A leader of level 1 knows only one lane. Nobody like it leads once the level is committed.
+      batch.isApart = batch.isUrgent && raft.configurationAt(raft.commitIndex).featureLevel >= MEMBERS_LEVEL;
       const lane = this.#laneOf(batch);
       batch.ordinal = lane.next++;
       lane.sent.push({ sequence, ordinal: batch.ordinal });
       this.#forwardBytes += batch.record.byteLength;
-      const { term, ordinal, record, isUrgent } = batch;
-      this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent }));
+      this.#options.send(leader, "bulk", encodeForward(batch));
       if (this.#resendAt === Number.POSITIVE_INFINITY) this.#resendAt = now + this.#options.resendMs;
     }
   }
@@ -439,12 +444,12 @@ export class Proposals implements TurnPart, PendingCalls {
     const term = this.#forwardTerm;
     const leader = this.#forwardTo;
     if (term !== raft.term || raft.leader !== leader || leader === undefined) return;
-    for (const { isUrgent, sent } of this.#lanes) {
+    for (const { isApart, sent } of this.#lanes) {
       for (const { sequence, ordinal } of sent) {
         // A batch keeps its place even if nobody waits for it any more. Without it, the leader
         // would accept none of the later ones.
-        const record = this.#batches.get(sequence)?.record ?? this.#emptyRecord(sequence);
-        if (!this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent }))) return;
+        const { record, isUrgent } = this.#batches.get(sequence) ?? { record: this.#emptyRecord(sequence), isUrgent: isApart };
+        if (!this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent, isApart }))) return;
       }
     }
   }

@@ -129,6 +129,7 @@ export class RaftOutput implements TurnPart {
   }
 
   #send(message: Message): void {
-    this.#context.transport?.send(message.to, URGENT.has(message.kind) ? "urgent" : "bulk", encodeRaftMessage(message));
+    const frame = encodeRaftMessage(message, this.#context.raft?.configuration.featureLevel);
+    this.#context.transport?.send(message.to, URGENT.has(message.kind) ? "urgent" : "bulk", frame);
   }
 }

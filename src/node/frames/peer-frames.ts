@@ -16,7 +16,7 @@ export const FRAME_SNAPSHOT_ACK = 42;
 
 /**
  * A batch on its way to the leader of `term`. `ordinal` counts the batches of this origin and boot
- * in this term, from 1. Urgent batches are counted apart from the others.
+ * in this term, from 1. Batches with `isApart` have a count of their own.
  */
 export interface ForwardFrame {
   readonly term: number;
@@ -24,13 +24,15 @@ export interface ForwardFrame {
   readonly record: Uint8Array;
   /** The leader proposes it before what is not urgent. */
   readonly isUrgent: boolean;
+  /** Only urgent batches are counted apart, and only from MEMBERS_LEVEL on. */
+  readonly isApart: boolean;
 }
 
-/** The leader has taken in all batches below `next`, either of the urgent ones or of the others. */
+/** The leader has taken in all batches below `next`, of one of the two counts. */
 export interface ForwardAckFrame {
   readonly term: number;
   readonly bootId: number;
-  readonly isUrgent: boolean;
+  readonly isApart: boolean;
   readonly next: number;
 }
 
@@ -65,7 +67,7 @@ function header(type: number, bytes: number): { readonly frame: Uint8Array; read
 
 export function encodeForward(forward: ForwardFrame): readonly Uint8Array[] {
   const { frame, view } = header(FRAME_FORWARD, 24);
-  frame[1] = forward.isUrgent ? 1 : 0;
+  frame[1] = forward.isApart ? 2 : forward.isUrgent ? 1 : 0;
   view.setFloat64(8, forward.term, true);
   view.setFloat64(16, forward.ordinal, true);
   return [frame, forward.record];
@@ -76,12 +78,13 @@ export function decodeForward(frame: Uint8Array): ForwardFrame | undefined {
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const term = view.getFloat64(8, true);
   const ordinal = view.getFloat64(16, true);
-  return isCount(term) && isCount(ordinal) ? { term, ordinal, record: frame.subarray(24), isUrgent: frame[1] === 1 } : undefined;
+  if (!isCount(term) || !isCount(ordinal)) return undefined;
+  return { term, ordinal, record: frame.subarray(24), isUrgent: frame[1] !== 0, isApart: frame[1] === 2 };
 }
 
 export function encodeForwardAck(ack: ForwardAckFrame): readonly Uint8Array[] {
   const { frame, view } = header(FRAME_FORWARD_ACK, 24);
-  frame[1] = ack.isUrgent ? 1 : 0;
+  frame[1] = ack.isApart ? 1 : 0;
   view.setUint32(4, ack.bootId, true);
   view.setFloat64(8, ack.term, true);
   view.setFloat64(16, ack.next, true);
@@ -93,7 +96,7 @@ export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const term = view.getFloat64(8, true);
   const next = view.getFloat64(16, true);
-  return isCount(term) && isCount(next) ? { term, next, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1 } : undefined;
+  return isCount(term) && isCount(next) ? { term, next, bootId: view.getUint32(4, true), isApart: frame[1] === 1 } : undefined;
 }
 
 export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Array[] {
@@ -163,7 +166,7 @@ export function checkMeta(value: unknown): SnapshotMeta | undefined {
   if (!isCount(lastIncludedTerm)) return undefined;
   if (typeof clockMs !== "number" || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
   if (typeof configuration !== "object" || configuration === null) return undefined;
-  const { incoming, outgoing, learners, learnersNext, members, featureLevel } = configuration as Record<string, unknown>;
+  const { incoming, outgoing, learners, learnersNext, members, featureLevel = 1 } = configuration as Record<string, unknown>;
   const ids = (list: unknown): list is string[] =>
     Array.isArray(list) && list.length <= 64 && list.every((id) => typeof id === "string" && /^[0-9a-f]{16}$/.test(id));
   if (!isFeatureLevel(featureLevel)) return undefined;

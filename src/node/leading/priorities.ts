@@ -7,6 +7,7 @@
  * until it has heard so for some time. After each attempt it waits longer, because the other may
  * give leadership back, for example for a slow disk.
  */
+import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -42,6 +43,7 @@ export class Priorities implements TurnPart {
   }
 
   isIdle(raft: Raft): boolean {
+    if (raft.configuration.featureLevel < MEMBERS_LEVEL) return true;
     return raft.role === "leader" ? this.#told.size === 0 : this.#context.options.priority === 0;
   }
 

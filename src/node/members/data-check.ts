@@ -11,6 +11,7 @@
  * are right. A leader that differs gives leadership away. On request the member asks the leader for
  * its whole state, as a member does that lacks too much of the log.
  */
+import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { HashReading } from "../../core/kv/reads/hash.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
@@ -65,7 +66,8 @@ export class DataCheck implements TurnPart {
 
   /** A state machine of a user has no hash. */
   isIdle(raft: Raft): boolean {
-    return this.#context.state.kv === undefined || (isAlone(raft) && this.#reading === undefined);
+    if (this.#context.state.kv === undefined) return true;
+    return this.#reading === undefined && (isAlone(raft) || raft.configuration.featureLevel < MEMBERS_LEVEL);
   }
 
   poll(raft: Raft, now: number): void {

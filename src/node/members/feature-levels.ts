@@ -12,7 +12,7 @@
  *   2. C has let A in before it heard of the new level, and C leads then. C sends A an entry that is
  *      too new. A stops before the entry is on its disk.
  */
-import { FEATURE_LEVEL, featureLevelOf } from "../../core/levels.ts";
+import { FEATURE_LEVEL, featureLevelOf, MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import type { Message } from "../../core/raft/message.ts";
 import { tally } from "../../core/raft/quorum.ts";
@@ -91,6 +91,12 @@ export class FeatureLevels implements TurnPart {
    */
   common(members: readonly { readonly id: MemberId }[]): number {
     return Math.min(...members.map(({ id }) => this.#levelOf(id)));
+  }
+
+  /** Returns the name of the member if it may be too old to understand requests for changes. */
+  nameOfOlder({ configuration }: Raft, id: MemberId | undefined): string | undefined {
+    if (id === undefined || Math.max(configuration.featureLevel, this.#levelOf(id)) >= MEMBERS_LEVEL) return undefined;
+    return configuration.members.find((member) => member.id === id)?.name;
   }
 
   state(): FeatureLevelState {

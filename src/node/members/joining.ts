@@ -21,7 +21,7 @@
  *   2. C'' takes the place of C. Then the question of C' arrives, while C'' is down for a moment.
  *   3. The question names C, which is not a member any more. So nothing happens.
  */
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL, MEMBERS_LEVEL } from "../../core/levels.ts";
 import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isJoint } from "../../core/raft/membership.ts";
@@ -34,7 +34,7 @@ import { randomId, type Random } from "../../host/random.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { tooOld } from "./feature-levels.ts";
 import type { LostDisks } from "./lost-disks.ts";
-import { isActive } from "./member-changes.ts";
+import { isActive, NOT_UPGRADED } from "./member-changes.ts";
 import {
   decodeJoinAnswer,
   decodeJoinQuestion,
@@ -152,6 +152,7 @@ function refusalOf(
   const { configuration } = raft;
   const { members, featureLevel: wanted } = configuration;
   if (featureLevel < wanted) return tooOld(wanted, featureLevel);
+  if (wanted < MEMBERS_LEVEL) return NOT_UPGRADED;
   const added = addedAt(configuration, record);
   const isAtItsPlace = (member: MemberRecord): boolean => sharePlace(member.peerAddress, record.peerAddress) && isActive(raft, member.id);
   const taken = members.find((member) => member !== added && (member.name === record.name ? !replaces : isAtItsPlace(member)));

@@ -591,11 +591,6 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "members of two versions apply an entry by what each of them knows, and not by its feature level",
     edits: [
-      {
-        file: "core/levels.ts",
-        find: '{ since: "0.1.0", operationMax: 14 },',
-        replace: '{ since: "0.1.0", operationMax: 14 }, { since: "0.2.0", operationMax: 14 },',
-      },
       // The second level marks the values of puts, and half of the members know that level.
       kv(
         "machine/machine.ts",
