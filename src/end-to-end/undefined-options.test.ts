@@ -83,6 +83,7 @@ const peer: Undefined<PeerOptions> = {
   replaceAfterMs: undefined,
   removeAfterMs: undefined,
   priority: undefined,
+  joinKey: undefined,
 };
 const node = {
   waitForDirMs: undefined,

@@ -17,7 +17,7 @@ import { PeerConnection, KEEP_ALIVE_MS } from "./connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { decodeControl, encodeAnswer, type ControlFrame, type LinkPurpose } from "./hello.ts";
 import { protocolRefusal, type LinkContext } from "./outgoing-link.ts";
-import { contextOptions, refusalOfCaller, type TlsConfig } from "./peer-tls.ts";
+import { contextOptions, listenerOptions, refusalOfCaller, verifiesCallers, type LinkSecurity, type TlsConfig } from "./peer-tls.ts";
 import { socketProblem } from "./socket-problem.ts";
 import type { Hello, Lane, RefusedCaller } from "./transport.ts";
 
@@ -31,7 +31,7 @@ export interface ListenerEvents {
   onAccepted(hello: Hello, ip: string | undefined): void;
   /**
    * Answers somebody who is no member. `isTrusted` says that the asker has shown a certificate of
-   * the members' authority, or is on this machine.
+   * the members' authority or the join key, or is on this machine.
    */
   onQuestion(question: Uint8Array, isTrusted: boolean): Uint8Array | undefined;
   /** Called when a member has refused the hello of this one. */
@@ -72,31 +72,24 @@ export class Listener {
    * This server does not listen. Accepted connections are handed to it for their TLS handshake.
    */
   readonly #tlsServer: TlsServer | undefined;
-  #tls: TlsConfig | undefined;
+  #tls: LinkSecurity | undefined;
   /** The strangers, oldest first. */
   readonly #strangers = new Set<Stranger>();
   readonly #strangersByKey = new Map<string, Stranger>();
   readonly #accepted = new Set<Accepted>();
   #closed = false;
 
-  constructor(context: LinkContext, tls: TlsConfig | undefined, events: ListenerEvents) {
+  constructor(context: LinkContext, tls: LinkSecurity | undefined, events: ListenerEvents) {
     this.#context = context;
     this.#events = events;
     this.#tls = tls;
     if (tls !== undefined) {
-      this.#tlsServer = createTlsServer(
-        {
-          ...contextOptions(tls),
-          requestCert: true,
-          // #onSecure refuses them. Node.js would not say whose certificate it was.
-          rejectUnauthorized: false,
-          handshakeTimeout: context.limits.handshakeTimeoutMs,
-        },
-        (socket) => this.#onSecure(socket),
-      );
+      const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
+      this.#tlsServer = createTlsServer(options, (socket) => this.#onSecure(socket));
       this.#tlsServer.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
+        const problem = "joinKeys" in tls ? "it has not shown the join key" : socketProblem(error);
         // Many programs connect only to see whether somebody listens.
-        if (error.code?.startsWith("ERR_SSL") === true) this.#tellRefused(socket, socketProblem(error));
+        if (error.code?.startsWith("ERR_SSL") === true) this.#tellRefused(socket, problem);
         socket.destroy();
       });
     }
@@ -219,8 +212,7 @@ export class Listener {
   #onFirstFrame(stranger: Stranger, connection: PeerConnection, lane: FrameLane, body: Uint8Array): Accepted | undefined {
     const control = lane === "control" ? decodeControl(body) : undefined;
     if (control?.kind === "question") {
-      const hasCertificate = this.#tls !== undefined && this.#tls.rejectUnauthorized !== false;
-      const isTrusted = hasCertificate || isLoopback(stranger.socket.remoteAddress ?? "localhost");
+      const isTrusted = verifiesCallers(this.#tls) || isLoopback(stranger.socket.remoteAddress ?? "localhost");
       const answer = this.#events.onQuestion(control.bytes, isTrusted);
       if (answer === undefined) connection.close("a question that is not understood");
       else connection.finish(encodeAnswer(answer));

@@ -7,10 +7,11 @@
 import { X509Certificate } from "node:crypto";
 import { connect as connectPlain, type Socket } from "node:net";
 import { checkServerIdentity, connect as connectTls, createSecureContext } from "node:tls";
-import type { PeerCertificate, SecureContext, SecureContextOptions, TLSSocket } from "node:tls";
+import type { PeerCertificate, SecureContext, SecureContextOptions, TlsOptions, TLSSocket } from "node:tls";
 import { EngineError, messageOf } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
 import { refusalByRules, type CertificateRules } from "../host/certificate-rules.ts";
+import { diallingWithKeys, listeningWithKeys, type JoinKeys } from "./join-key.ts";
 import { socketProblem } from "./socket-problem.ts";
 
 /** The usage "TLS Web Server Authentication", and the one that stands for any usage. */
@@ -31,6 +32,20 @@ export interface TlsConfig {
   readonly rules?: CertificateRules | undefined;
   /** If it is false, links are encrypted, but the other side is not verified. */
   readonly rejectUnauthorized?: boolean | undefined;
+}
+
+/** Members prove who they are either by certificates or by a join key. */
+export type LinkSecurity = TlsConfig | JoinKeys;
+
+/** Returns the options of a listener. */
+export function listenerOptions(config: LinkSecurity): TlsOptions {
+  // refusalOfCaller() judges the certificate, because Node.js would not say whose it has refused.
+  return "joinKeys" in config ? listeningWithKeys(config) : { ...contextOptions(config), requestCert: true, rejectUnauthorized: false };
+}
+
+/** Tells whether callers that are not refused have proved that they may be members. */
+export function verifiesCallers(config: LinkSecurity | undefined): boolean {
+  return config !== undefined && ("joinKeys" in config || config.rejectUnauthorized !== false);
 }
 
 /**
@@ -57,7 +72,9 @@ export function createPeerContext(config: TlsConfig): SecureContext {
 }
 
 /** The TLS settings of a dial. */
-export interface DialTls {
+export type DialTls = DialCertificate | JoinKeys;
+
+interface DialCertificate {
   readonly context: SecureContext;
   readonly serverName: string | undefined;
   readonly rejectUnauthorized: boolean;
@@ -65,7 +82,8 @@ export interface DialTls {
 }
 
 /** Makes the TLS settings of a dial. It throws the same errors as createPeerContext(). */
-export function createDialTls(config: TlsConfig): DialTls {
+export function createDialTls(config: LinkSecurity): DialTls {
+  if ("joinKeys" in config) return config;
   const { serverName, rejectUnauthorized, rules, client } = config;
   return { context: createPeerContext({ ...config, ...client }), serverName, rejectUnauthorized: rejectUnauthorized ?? true, rules };
 }
@@ -74,7 +92,10 @@ export function createDialTls(config: TlsConfig): DialTls {
  * Returns why a caller is refused because of its certificate, or undefined if it may be a member. If
  * members have separate certificates for dialling, those are made for clients.
  */
-export function refusalOfCaller(socket: TLSSocket, { rejectUnauthorized, rules, client }: TlsConfig): string | undefined {
+export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string | undefined {
+  // The handshake has proved the key.
+  if ("joinKeys" in config) return undefined;
+  const { rejectUnauthorized, rules, client } = config;
   if (rejectUnauthorized === false) return undefined;
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return "it has shown no certificate";
@@ -112,15 +133,13 @@ export type DialTarget =
 export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () => void): Socket {
   // A socket in the file system of this machine is not encrypted.
   if ("path" in target) return connectPlain({ path: target.path }, onReady);
-  if (tls === undefined) {
-    return connectPlain({ host: target.ip, port: target.port, lookup: neverLookup }, onReady);
-  }
+  const place = { host: target.ip, port: target.port, lookup: neverLookup };
+  if (tls === undefined) return connectPlain(place, onReady);
+  if ("joinKeys" in tls) return connectTls({ ...place, ...diallingWithKeys(tls) }, onReady);
   const name = tls.serverName ?? target.host;
   return connectTls(
     {
-      host: target.ip,
-      port: target.port,
-      lookup: neverLookup,
+      ...place,
       secureContext: tls.context,
       rejectUnauthorized: tls.rejectUnauthorized,
       // By default, Node.js compares the certificate with the IP address. The certificate names

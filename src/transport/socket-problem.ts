@@ -3,6 +3,7 @@
 /** What is known if the other side gives no reason. */
 export const CLOSED = "the other side closed the connection";
 const AUTHORITY = "its certificate is not from an authority that this member trusts";
+const NO_KEY = "it refuses the handshake: it may want a join key that this member lacks";
 /** The texts for errors of sockets and of TLS, by their codes. */
 const PROBLEMS: Readonly<Record<string, string>> = {
   ECONNREFUSED: "nobody listens there",
@@ -20,6 +21,8 @@ const PROBLEMS: Readonly<Record<string, string>> = {
   UNABLE_TO_GET_ISSUER_CERT: AUTHORITY,
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: AUTHORITY,
   ERR_SSL_WRONG_VERSION_NUMBER: "it does not use TLS",
+  ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE: NO_KEY,
+  "ERR_SSL_SSL/TLS_ALERT_HANDSHAKE_FAILURE": NO_KEY,
   ERR_SSL_TLSV1_ALERT_UNKNOWN_CA: "it does not trust the certificate of this member",
   ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED: "it wants a certificate of this member",
 };

@@ -17,7 +17,7 @@ import { TRANSPORT_LIMITS, type TransportLimits } from "./limits.ts";
 import { Listener } from "./listener.ts";
 import { OutgoingLink, type LinkContext, type PeerCall } from "./outgoing-link.ts";
 import { PeerResolver } from "./peer-resolver.ts";
-import { createDialTls, type DialTls, type TlsConfig } from "./peer-tls.ts";
+import { createDialTls, type DialTls, type LinkSecurity, type TlsConfig } from "./peer-tls.ts";
 import { askPlaces } from "./question.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
@@ -33,7 +33,7 @@ export interface TcpTransportOptions {
    * If it is absent, links are not encrypted. The caller decides whether that is allowed beyond
    * loopback (address.ts).
    */
-  readonly tls?: TlsConfig;
+  readonly tls?: LinkSecurity;
   /**
    * Returns the hello of this member. It is called for each handshake. `memberId` never changes.
    */

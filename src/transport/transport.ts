@@ -74,8 +74,8 @@ export interface TransportEvents {
   judge(hello: Hello): string | undefined;
   /**
    * Answers a question of somebody who is no member and wants to be. `isTrusted` says that the
-   * asker has shown a certificate of the members' authority, or is on this machine. Returns
-   * undefined if the question is not understood.
+   * asker has shown a certificate of the members' authority or the join key, or is on this
+   * machine. Returns undefined if the question is not understood.
    */
   onQuestion?(question: Uint8Array, isTrusted: boolean): Uint8Array | undefined;
   /** Receives a frame. The bytes belong to the receiver, and nobody else changes them. */

@@ -366,6 +366,11 @@ const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (setti
     ({ engine }) => engine.peer?.tls?.certHosts,
     ["a", "b"],
   ],
+  "join-key-file": [
+    ["--listen-peer-urls", "https://10.0.0.1:2", "--join-key-file", file("key", "first\r\n\nsecond\n")],
+    ({ engine }) => engine.peer?.joinKey,
+    ["first", "second"],
+  ],
   "wait-for-dir": [["--wait-for-dir", "5s"], ({ engine: { waitForDirMs } }) => waitForDirMs, 5_000],
   ...Object.fromEntries(
     [

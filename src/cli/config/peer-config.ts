@@ -1,4 +1,6 @@
 /** Turns settings into the option `peer` of Engine.open. */
+import { readFileSync } from "node:fs";
+import { messageOf } from "../../errors.ts";
 import type { PeerOptions } from "../../client/options/engine-options.ts";
 import { formatAddress, isWildcard, parseAddress } from "../../host/address.ts";
 import type { OwnCertificate } from "../certificates/own-certificate.ts";
@@ -28,10 +30,12 @@ export function peerOf(
   const isSecure = urls.some((url) => url.isSecure);
   if (isSecure && !urls.every((url) => url.isSecure)) throw usageError("listen-peer-urls: use https for all of them, or for none");
   const isOwn = isSecure && isOwnWanted(settings, "peer-auto-tls", "peer-cert-file");
-  if (isSecure && cert === undefined && !isOwn)
+  const joinKey = joinKeysOf(settings);
+  checkOneOf("join-key-file", joinKey, "peer-cert-file", cert);
+  if (isSecure && cert === undefined && !isOwn && joinKey === undefined)
     throw usageError("listen-peer-urls says https: peer-cert-file, peer-key-file and peer-trusted-ca-file are needed");
   // These settings ask for more than a signature. Without this error the server would check less.
-  if (rule !== undefined && (!isSecure || isOwn))
+  if (rule !== undefined && (!isSecure || cert === undefined))
     throw usageError(`${SETTING_OF_RULE[rule]} is given: listen-peer-urls with https is needed too, and peer-cert-file`);
   if (isOwn && ca !== undefined)
     throw usageError("peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file");
@@ -40,7 +44,7 @@ export function peerOf(
       "peer-auto-tls encrypts links, but every machine that reaches listen-peer-urls can rewrite all data. `d-engine certs` makes certificates that keep others out",
     );
   if (!isSecure && cert !== undefined) settings.warn("peer-cert-file changes nothing: listen-peer-urls does not say https");
-  warnOfOpen(settings, "listen-peer-urls", urls);
+  if (joinKey === undefined) warnOfOpen(settings, "listen-peer-urls", urls);
   const isAlone = members === undefined || Object.keys(members).length === 1;
   const peer: PeerOptions = {
     listen: addressesOf(urls),
@@ -50,6 +54,7 @@ export function peerOf(
       : isSecure && cert !== undefined && key !== undefined
         ? { cert, key, ca, client, ...rules }
         : undefined,
+    joinKey,
     // The log has already warned of this URL.
     insecure: isSecure && !isOwn ? undefined : true,
     replaceAfterMs: timeOrNever(settings, "replace-after"),
@@ -57,6 +62,19 @@ export function peerOf(
     priority: settings.number("priority"),
   };
   return { peer, ownCertificate: isOwn ? ownCertificateOf(settings, "peer", [...urls, ...advertised]) : undefined };
+}
+
+/** Returns the keys in join-key-file, which has one on each line. Throws ExitError (usage). */
+function joinKeysOf(settings: SettingsReader): readonly string[] | undefined {
+  const file = settings.text("join-key-file");
+  if (file === undefined) return undefined;
+  try {
+    return readFileSync(file, "utf8")
+      .trim()
+      .split(/\s*\n\s*/);
+  } catch (error) {
+    throw usageError(`join-key-file cannot be read: ${messageOf(error)}`);
+  }
 }
 
 /** Returns a time in milliseconds. 0 means never. */

@@ -252,6 +252,12 @@ const ACTING: readonly Setting[] = [
     help: "The newest TLS that clients may use",
     otherwise: "TLS1.3",
   },
+  {
+    name: "join-key-file",
+    kind: "text",
+    value: "FILE",
+    help: "Encrypts links with the secret in this file, without certificates. Only nodes that have it can connect or join",
+  },
   { name: "peer-cert-file", kind: "text", value: "FILE", help: "Shows this certificate to other members" },
   { name: "peer-key-file", kind: "text", value: "FILE", help: "The key of peer-cert-file" },
   { name: "peer-trusted-ca-file", kind: "text", value: "FILE", help: "Accepts only members that have a certificate of this authority" },

@@ -8,6 +8,7 @@ import { EXIT, ExitError, exitOf } from "../exit.ts";
 const SETTING_OF: readonly (readonly [option: RegExp, setting: string])[] = [
   [/`bootstrap`( list)?/g, "initial-cluster"],
   [/`peer`/g, "listen-peer-urls"],
+  [/\bpeer\.joinKey\b/g, "join-key-file"],
   [/\bdataDir\b/g, "data-dir"],
   [/ifWiped: "replace"/g, "if-wiped=replace"],
   [/\bheartbeatMs\b/g, "heartbeat-interval"],

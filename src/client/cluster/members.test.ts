@@ -1,9 +1,10 @@
 /** Tests how members join, are promoted and are removed, with real links and disks. */
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { connect } from "node:net";
-import { tmpdir } from "node:os";
+import { networkInterfaces, tmpdir } from "node:os";
 import path from "node:path";
 import { after, test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
@@ -407,4 +408,28 @@ test("a member that was removed comes back with its old directory, and its files
   assert.equal((await back.get("k"))?.text(), "v");
   const kept = readdirSync(path.join(dataDirs[2]!, `removed-${c.memberId}`));
   assert.ok(kept.includes("identity") && kept.some((name) => name.endsWith(".log")), kept.join(" "));
+});
+
+const outside = Object.values(networkInterfaces())
+  .flat()
+  .find((each) => each?.family === "IPv4" && !each.internal)?.address;
+
+test("beyond loopback a node joins with the join key, and not without it", async (context) => {
+  if (outside === undefined) return context.skip("this machine has no address beside loopback");
+  const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
+  const joinKey = randomUUID();
+  const peer = (port: number, key: string): EngineOptions["peer"] => ({ listen: `${outside}:${port}`, joinKey: key });
+  await assert.rejects(
+    open(context, p1, { peer: peer(p1, "hunter2") }),
+    ({ message }: Error) => /32/.test(message) && !/hunter/.test(message),
+  );
+  const first = await open(context, p1, { peer: peer(p1, joinKey) });
+  await first.put("k", "v");
+  const join = [`${outside}:${p1}`];
+  const logs: LogRecord[] = [];
+  await open(context, p3, { join, peer: peer(p3, randomUUID()), log: (record) => logs.push(record) });
+  await until(() => JSON.stringify(logs).includes("join key"));
+  const second = await open(context, p2, { join, peer: peer(p2, joinKey) });
+  assert.equal((await second.get("k"))?.text(), "v");
+  assert.equal(await roles(first), "learner voter");
 });

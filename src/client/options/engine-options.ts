@@ -11,6 +11,7 @@ import { usableMemory } from "../../host/node-memory.ts";
 import { PRIORITY_MAX } from "../../node/frames/cluster-frames.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
 import { isLoopback, isWildcard, parseMemberPlaces } from "../../host/address.ts";
+import type { JoinKeys } from "../../transport/join-key.ts";
 import { linkTls, readLinkCertificate, type LinkCertificate, type TlsOptions } from "../certificates/link-certificate.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../checks.ts";
 import { checkBootstrap, checkJoin, checkName } from "./bootstrap.ts";
@@ -32,10 +33,16 @@ export interface PeerOptions {
    */
   readonly advertise?: string | undefined;
   /**
-   * Required unless `listen` is loopback or `insecure` is true, because anybody who reaches this
-   * port can rewrite the log.
+   * The certificates of the links. Anybody who is let in at this port can rewrite the log. So
+   * beyond loopback it needs `tls`, `joinKey` or `insecure`.
    */
   readonly tls?: TlsOptions | undefined;
+  /**
+   * A random secret of at least 32 characters that all members share, in place of `tls`. It
+   * encrypts the links, and only nodes that have it can connect or join. If it is a list, the
+   * member shows the first key and accepts all.
+   */
+  readonly joinKey?: string | readonly string[] | undefined;
   readonly insecure?: true | undefined;
   /**
    * When a voter has not answered the leader for this many milliseconds, a learner that has caught
@@ -131,7 +138,7 @@ export interface EngineOptions {
    * The addresses of members ("host:port"), whose cluster a node with a new data directory joins.
    * One that can be reached is enough. The node receives all data as a learner. It becomes a voter
    * as soon as it has them and the number of voters is odd then, five at most. Later the option may
-   * be given again or left out. Members on other machines need `peer.tls`.
+   * be given again or left out. Members on other machines need `peer.tls` or `peer.joinKey`.
    */
   readonly join?: readonly string[] | undefined;
   /** "learner" keeps a node that joins from becoming a voter. The default is "voter". */
@@ -255,7 +262,16 @@ const HISTORY_REVISIONS_MAX = 1_000_000;
 /** The defaults of `peer.replaceAfterMs` and `peer.removeAfterMs`. */
 const REPLACE_AFTER_MS = 600_000;
 const REMOVE_AFTER_MS = 86_400_000;
-const KNOWN_PEER: ReadonlySet<string> = new Set(["listen", "advertise", "tls", "insecure", "replaceAfterMs", "removeAfterMs", "priority"]);
+const KNOWN_PEER: ReadonlySet<string> = new Set([
+  "listen",
+  "advertise",
+  "tls",
+  "joinKey",
+  "insecure",
+  "replaceAfterMs",
+  "removeAfterMs",
+  "priority",
+]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set([
   "dataBytesMax",
   "keysMax",
@@ -472,10 +488,12 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (hosts.some(isWildcard))
     throw invalidArgument("peer.advertise", "others cannot reach a wildcard address: say where they find this node");
   const isOpen = listen.some((place) => "host" in place && !isLoopback(place.host));
-  if (isOpen && peer.tls === undefined && peer.insecure !== true) {
+  const joinKeys = checkJoinKeys(peer);
+  const isEncrypted = peer.tls !== undefined || joinKeys !== undefined;
+  if (isOpen && !isEncrypted && peer.insecure !== true) {
     throw invalidArgument(
       "peer.tls",
-      "whoever reaches a peer listener can rewrite the log: beyond loopback it needs tls, or insecure: true",
+      "whoever reaches a peer listener can rewrite the log: beyond loopback it needs tls, a joinKey, or insecure: true",
     );
   }
   if (peer.tls?.rejectUnauthorized === false && peer.insecure !== true)
@@ -483,18 +501,34 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
       "peer.tls.rejectUnauthorized",
       "false lets anybody who reaches the port rewrite the log: that needs insecure: true",
     );
-  if (peer.tls !== undefined && [...listen, ...advertised].some((place) => "path" in place))
-    throw invalidArgument("peer.tls", "links through a socket in the file system are not encrypted: leave it out, or listen at an address");
+  if (isEncrypted && [...listen, ...advertised].some((place) => "path" in place))
+    throw invalidArgument(
+      joinKeys === undefined ? "peer.tls" : "peer.joinKey",
+      "links through a socket in the file system are not encrypted: leave it out, or listen at an address",
+    );
   const certificate = peer.tls === undefined ? undefined : readLinkCertificate(peer.tls, hosts[0] ?? "");
   return {
     listener: {
       listen: peer.listen,
       advertise,
       isAdvertised: peer.advertise !== undefined,
-      tls: certificate === undefined ? undefined : linkTls(certificate),
+      tls: certificate === undefined ? joinKeys : linkTls(certificate),
     },
     certificate,
   };
+}
+
+/** A shorter key could be guessed by somebody who has recorded a handshake. */
+const JOIN_KEY_LENGTH_MIN = 32;
+
+/** Throws INVALID_ARGUMENT. The error never shows the key. */
+function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
+  if (joinKey === undefined) return undefined;
+  if (tls !== undefined) throw invalidArgument("peer.joinKey", "it takes the place of certificates: give only one of the two");
+  const joinKeys = [joinKey].flat();
+  if (joinKeys.length > 0 && joinKeys.every((key) => typeof key === "string" && key.length >= JOIN_KEY_LENGTH_MIN)) return { joinKeys };
+  const reason = `it must be a random text of at least ${JOIN_KEY_LENGTH_MIN} characters; \`openssl rand -hex 32\` makes one`;
+  throw invalidArgument("peer.joinKey", reason);
 }
 
 /**

@@ -4,14 +4,14 @@
  */
 import type { Consistency } from "./boundary.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
-import type { TlsConfig } from "../../transport/peer-tls.ts";
+import type { LinkSecurity } from "../../transport/peer-tls.ts";
 
 export interface PeerListener {
   readonly listen: string;
   readonly advertise: string;
   /** False if nobody has said where others reach this node. Then it is where it listens. */
   readonly isAdvertised: boolean;
-  readonly tls: TlsConfig | undefined;
+  readonly tls: LinkSecurity | undefined;
 }
 
 export interface NodeOptions {

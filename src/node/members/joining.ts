@@ -81,7 +81,7 @@ export class JoinRequests implements TurnPart {
     // An operator expects a node that names this address. Without certificates, nothing can prove
     // that it is the right one.
     if (!isTrusted && known === undefined && addedAt(raft.configuration, record) === undefined)
-      return refused("without certificates (`peer.tls`), only nodes on the same machine can join, and members that were added before");
+      return refused("without certificates or a join key, only nodes on the same machine can join, and members that were added before");
     if (state !== identity.state) return refused("the cluster replicates something else");
     if (known !== undefined) {
       if (known.incarnation !== record.incarnation) return refused(`${known.name} has joined with another data directory`);
