@@ -693,7 +693,7 @@ export class Node {
   }
 
   #takeEvents(raft: Raft, now: number): void {
-    for (const peer of this.#unreachable.splice(0)) raft.onUnreachable(peer);
+    for (const peer of this.#unreachable.splice(0)) raft.onLinkBroken(peer);
     for (const peer of this.#reachable.splice(0)) {
       raft.onUnreachable(peer); // Messages on the old link may be lost. Raft asks the peer where it stands.
       this.#proposals.onLinkUp(peer, now);

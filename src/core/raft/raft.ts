@@ -48,7 +48,7 @@ import {
   commitDeadline,
 } from "./replication.ts";
 import { appendOwn, becomeFollower } from "./roles.ts";
-import { resetElectionTimer } from "./election-timer.ts";
+import { hastenElectionTimer, resetElectionTimer } from "./election-timer.ts";
 import { beginSnapshotInstall, isWanted, onInstallSnapshot, onSnapshotInstalled } from "./snapshot.ts";
 import { RaftState } from "./state.ts";
 import { expireTransfer, transferLeadership } from "./transfer.ts";
@@ -472,6 +472,12 @@ export class Raft {
   /** Notes that the link to this member went down or came up. */
   onUnreachable(peer: MemberId): void {
     onUnreachable(this.#state, peer);
+  }
+
+  /** Does the same for a link that has broken. If it led to the leader, the election comes early. */
+  onLinkBroken(peer: MemberId): void {
+    onUnreachable(this.#state, peer);
+    hastenElectionTimer(this.#state, peer);
   }
 
   /**

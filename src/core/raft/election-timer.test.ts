@@ -1,0 +1,31 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { idOf, TestCluster } from "./test/cluster.ts";
+
+test("followers whose links to the leader have broken campaign in turns, once the election timeout has passed", () => {
+  const cluster = new TestCluster({ letters: "ABC" });
+  cluster.elect("A");
+  const [b, c] = [cluster.member("B"), cluster.member("C")];
+  const drawn = b.raft.nextDeadline();
+  b.raft.onLinkBroken(c.id);
+  assert.equal(b.raft.nextDeadline(), drawn, "the link to another follower does not count");
+  for (const { raft } of [b, c]) raft.onLinkBroken(idOf("A"));
+  assert.deepEqual([b.raft.nextDeadline() - b.now, c.raft.nextDeadline() - c.now], [1_025, 1_125]);
+  cluster.advance(1_025);
+  cluster.settle(({ from, to }) => from === idOf("A") || to === idOf("A"));
+  assert.equal(b.raft.role, "leader");
+});
+
+test("a broken link costs no election while the leader is still heard", () => {
+  const cluster = new TestCluster({ letters: "ABC" });
+  const {
+    id,
+    raft: { term },
+  } = cluster.elect("A");
+  for (let beat = 0; beat < 30; beat++) {
+    for (const letter of "BC") cluster.member(letter).raft.onLinkBroken(id);
+    cluster.advance(100);
+    cluster.settle();
+  }
+  assert.deepEqual([cluster.member("B").raft.leader, cluster.member("B").raft.term], [id, term]);
+});
