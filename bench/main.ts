@@ -1,5 +1,6 @@
 /**
- * The benchmark: `npm run bench -- [--quick] [--only NAME[,NAME]] [--json FILE]`.
+ * The benchmark: `npm run bench -- [--quick] [--only NAME[,NAME]] [--json FILE]`. With
+ * `--against DIRECTORY` it compares this build with another one instead (against.ts).
  *
  * The main loads of three nodes are compared with a floor (floor-member.ts, hop-floor.ts). The
  * engine and its floor first run for a while to warm up. Then they take turns. The first round of
@@ -12,6 +13,7 @@ import os from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
 import type { Leadership } from "#process-cluster";
+import { comparisons } from "./against.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
 import { measureHop } from "./hop-floor.ts";
@@ -25,6 +27,7 @@ const { values: flags } = parseArgs({
   options: {
     quick: { type: "boolean", default: false },
     only: { type: "string" },
+    against: { type: "string", multiple: true },
     json: { type: "string" },
     directory: { type: "string" },
   },
@@ -458,16 +461,17 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
 };
 
 async function main(): Promise<number> {
-  const names = flags.only?.split(",") ?? Object.keys(sections);
-  const unknown = names.filter((name) => sections[name] === undefined);
+  const parts = flags.against === undefined ? sections : comparisons(setting, flags.against);
+  const names = flags.only?.split(",") ?? Object.keys(parts);
+  const unknown = names.filter((name) => parts[name] === undefined);
   if (unknown.length > 0) {
-    process.stderr.write(`no such part: ${unknown.join(", ")}; there are ${Object.keys(sections).join(", ")}\n`);
+    process.stderr.write(`no such part: ${unknown.join(", ")}; there are ${Object.keys(parts).join(", ")}\n`);
     return 2;
   }
   try {
     print(machine);
     if (quick) print("--quick: too short to judge by");
-    for (const name of names) await sections[name]?.();
+    for (const name of names) await parts[name]?.();
   } finally {
     rmSync(directory, { recursive: true, force: true });
   }

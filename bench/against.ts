@@ -1,0 +1,101 @@
+/**
+ * Compares this build with built checkouts of other commits. All get the same loads from the same
+ * programs. They take turns in short slices, so that a change in the machine's speed hits all
+ * alike. Two processes of one build also differ by some percent, so each cluster is started anew
+ * several times.
+ */
+import { cpSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { pathToFileURL } from "node:url";
+import { startEngine, type Mode } from "./engine.ts";
+import type { Setting } from "./interruptions.ts";
+import { measure, type Measured } from "./measure.ts";
+import { median } from "./report.ts";
+import type { Members } from "./work.ts";
+
+type Loads = Readonly<Record<string, Partial<Parameters<typeof measure>[1]>>>;
+
+interface Comparison {
+  readonly nodes: 1 | 3;
+  readonly mode: Mode;
+  readonly loads: Loads;
+}
+
+const SLICE = { operation: "put", clients: 100, keys: 100_000, seconds: 0.25 } as const;
+const SLICES = 6;
+const STARTS = 3;
+const WARM_SECONDS = 4;
+
+const WRITES: Loads = { "write, 1 client": { clients: 1 }, "write, 100 clients": {}, "write, 1,000 clients": { clients: 1_000 } };
+const OTHERS: Loads = {
+  "linearizable read, 100 clients": { operation: "linearizable" },
+  "lease read, 100 clients": { operation: "lease" },
+  "eventual read, 100 clients": { operation: "eventual" },
+  "eventual read, 1 client": { operation: "eventual", clients: 1 },
+  "write, ten hot keys": { keys: 10 },
+  "linearizable read, ten hot keys": { operation: "linearizable", keys: 10 },
+};
+const WATCHED: Loads = {
+  "write, 10,000 watchers on other keys": { watchers: { count: 10_000, of: "other keys" } },
+  "write, 1,000 watchers of its key": { clients: 1, keys: 1, watchers: { count: 1_000, of: "the key" } },
+};
+
+const COMPARISONS: Readonly<Record<string, Comparison>> = {
+  writes: { nodes: 3, mode: "durable", loads: WRITES },
+  three: { nodes: 3, mode: "durable", loads: { ...OTHERS, "transaction, 100 clients": { operation: "txn" } } },
+  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...OTHERS } },
+  watch: { nodes: 3, mode: "durable", loads: WATCHED },
+  relaxed: { nodes: 3, mode: "relaxed", loads: WRITES },
+  slow: { nodes: 3, mode: "slow", loads: WRITES },
+  store: { nodes: 3, mode: "memory", loads: { "write, 100 clients": {} } },
+  backup: { nodes: 1, mode: "durable", loads: { "write, beside backups": { backups: true } } },
+};
+
+/** Returns the parts of the comparison by their names. */
+export function comparisons(setting: Setting, checkouts: readonly string[]): Readonly<Record<string, () => Promise<void>>> {
+  return Object.fromEntries(Object.entries(COMPARISONS).map(([name, each]) => [name, () => compare(setting, checkouts, each)]));
+}
+
+/** Copies the benchmark's programs to a folder in which "d-engine" means the checkout. */
+function homeFor(checkout: string, directoryPrefix: string): string {
+  const home = mkdtempSync(directoryPrefix);
+  cpSync(new URL(".", import.meta.url), home, { recursive: true });
+  mkdirSync(path.join(home, "node_modules"));
+  symlinkSync(path.resolve(checkout), path.join(home, "node_modules/d-engine"));
+  writeFileSync(path.join(home, "package.json"), JSON.stringify({ type: "module", imports: { "#process-cluster": "./cluster.js" } }));
+  writeFileSync(path.join(home, "cluster.js"), `export * from ${JSON.stringify(import.meta.resolve("#process-cluster"))};`);
+  return `${pathToFileURL(home).href}/`;
+}
+
+async function compare({ directoryPrefix, quick, print }: Setting, checkouts: readonly string[], comparison: Comparison): Promise<void> {
+  const { nodes, mode, loads } = comparison;
+  const homes = [import.meta.url, ...checkouts.map((checkout) => homeFor(checkout, directoryPrefix))];
+  const rows = Object.entries(loads).map(([name, load]) => ({ name, load, rounds: [] as (readonly Measured[])[] }));
+  for (let start = 0; start < (quick ? 1 : STARTS); start += 1) {
+    const clusters: Members[] = [];
+    for (const home of homes) clusters.push(await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }));
+    await inTurns(clusters, { seconds: WARM_SECONDS }, start);
+    for (const { load, rounds } of rows) {
+      await inTurns(clusters, { ...load, seconds: 2 * SLICE.seconds }, start);
+      for (let slice = 0; slice < SLICES; slice += 1) rounds.push(await inTurns(clusters, load, slice));
+    }
+    await Promise.all(clusters.map((cluster) => cluster.close()));
+  }
+  print(`\n${nodes === 1 ? "One node" : "Three nodes"}, ${mode}: this build over ${checkouts.join(", and over ")} (medians)`);
+  for (const { name, rounds } of rows) {
+    const ratio = (other: number, of: "perSecond" | "cpuPerOperationUs"): string =>
+      median(rounds.map((round) => round[0]![of] / round[other + 1]![of])).toFixed(2);
+    const cells = checkouts.map((_, other) => `rate ${ratio(other, "perSecond")}, CPU ${ratio(other, "cpuPerOperationUs")}`);
+    print(`  ${name.padEnd(40)}${cells.join("      ")}`);
+  }
+}
+
+/** Measures one slice on each cluster. Another one begins in each round. */
+async function inTurns(clusters: readonly Members[], load: Loads[string], round: number): Promise<readonly Measured[]> {
+  const results: Measured[] = [];
+  for (let turn = 0; turn < clusters.length; turn += 1) {
+    const at = (round + turn) % clusters.length;
+    results[at] = await measure(clusters[at]!.nodes, { ...SLICE, ...load });
+  }
+  return results;
+}
