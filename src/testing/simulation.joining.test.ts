@@ -33,6 +33,21 @@ test("a member that waits for its cluster logs every five seconds for whom it wa
   assert.equal(waits().length, before);
 });
 
+/** Returns a function that asks to join and never connects. It resolves with the kind of answer. */
+function openStranger({ scheduler, network }: SimCluster) {
+  const stranger = new SimProcess(new SimMachine({ name: "gone", scheduler }));
+  const nothing = (): void => {};
+  const events = { judge: () => "gone", onFrame: nothing, onUp: nothing, onDown: nothing, onRefused: nothing, onQuestion: () => undefined };
+  const link = network.open({ process: stranger, address: "gone:1", hello: () => assert.fail("it is no member"), events });
+  return async (asked: SimNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
+    const question = encodeJoinQuestion({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
+    let kind: string | undefined;
+    link.ask!(`${asked.name}:7000`, question).then((answer) => (kind = decodeJoinAnswer(answer)?.kind), nothing);
+    await scheduler.advance(1_000);
+    return kind;
+  };
+}
+
 test("a late question of a node that is gone does not take the place of the one that came after it", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { ifWiped: "replace" } });
   const { scheduler } = cluster;
@@ -44,19 +59,10 @@ test("a late question of a node that is gone does not take the place of the one 
   const diskOf3 = (): readonly string[] => members().flatMap(({ name, incarnation }) => (name === "n3" ? [incarnation] : []));
 
   // A node of the same name has asked to take the place of the first disk, and is gone since.
-  const stranger = new SimProcess(new SimMachine({ name: "gone", scheduler }));
-  const nothing = (): void => {};
-  const events = { judge: () => "gone", onFrame: nothing, onUp: nothing, onDown: nothing, onRefused: nothing, onQuestion: () => undefined };
-  const link = cluster.network.open({ process: stranger, address: "gone:1", hello: () => assert.fail("it is no member"), events });
-  const late = async (lost: readonly string[]): Promise<string | undefined> => {
-    const ids = { id: "00000000000000aa", incarnation: "00000000000000bb" };
-    const record = { ...ids, name: "n3", peerAddress: "n3:7000", clientAddresses: [], promotable: true };
-    const question = encodeJoinQuestion({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
-    let kind: string | undefined;
-    link.ask!(`${leader().name}:7000`, question).then((answer) => (kind = decodeJoinAnswer(answer)?.kind), nothing);
-    await scheduler.advance(1_000);
-    return kind;
-  };
+  const ask = openStranger(cluster);
+  const ids = { id: "00000000000000aa", incarnation: "00000000000000bb" };
+  const record = { ...ids, name: "n3", peerAddress: "n3:7000", clientAddresses: [], promotable: true };
+  const late = (lost: readonly string[]): Promise<string | undefined> => ask(leader(), record, lost);
 
   const first = diskOf3();
   cluster.crash(n3);
@@ -75,6 +81,22 @@ test("a late question of a node that is gone does not take the place of the one 
   // The same question counts if it names the disk that the cluster knows.
   assert.equal(await late(second), "wait");
   assert.deepEqual(new Set(diskOf3()), new Set([...second, "00000000000000bb"]));
+});
+
+test("the address of a member that has just joined is taken, although the member does not answer yet", async () => {
+  const cluster = new SimCluster({ seed: 1, nodes: 3 });
+  const { scheduler } = cluster;
+  for (const node of cluster.nodes) cluster.start(node);
+  await scheduler.advance(5_000);
+  const leader = cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
+  const ask = openStranger(cluster);
+  const join = (id: string): Promise<string | undefined> =>
+    ask(leader, { id, incarnation: id, name: id, peerAddress: "slow:7000", clientAddresses: [], promotable: true }, []);
+  assert.equal(await join("00000000000000aa"), "wait");
+  await scheduler.advance(3_000);
+  assert.equal(await join("00000000000000bb"), "refused");
+  await scheduler.advance(10_000);
+  assert.equal(await join("00000000000000bb"), "wait", "a member that never comes does not keep its address");
 });
 
 for (const joiners of [0, 2]) {

@@ -173,10 +173,9 @@ export class Admission implements TurnPart {
   }
 
   /**
-   * True if the cluster has removed this member. The last configuration that a removed member gets is
-   * often the joint one, in which it is still a voter. Then one member that knows it no more is
-   * enough. Otherwise a majority of the voters must say so, because anything may answer at the
-   * address of a member that is down.
+   * True if the cluster has removed this member. A majority of the voters must say so, because
+   * anything may answer at the address of a member that is down. The last configuration that a
+   * removed member gets is often the joint one. Then a majority of those that remain is enough.
    */
   isRemoved(raft: Raft): boolean {
     const { identity, environment } = this.#context;
@@ -187,7 +186,7 @@ export class Admission implements TurnPart {
     const denies = (id: MemberId): boolean => (this.#deniedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
     const { incoming, learners, learnersNext } = raft.configuration;
     const isLeaving = ![...incoming, ...learners, ...learnersNext].includes(identity.memberId);
-    return (isLeaving && incoming.some(denies)) || tally(raft.configuration, denies) === "won";
+    return (isLeaving && 2 * incoming.filter(denies).length > incoming.length) || tally(raft.configuration, denies) === "won";
   }
 
   isIdle(raft: Raft): boolean {

@@ -50,6 +50,8 @@ const REQUEST_MS = 10_000;
 const RETRY_MS = 500;
 const REFUSED_MS = 5_000;
 
+type Applicant = Pick<JoinQuestion, "record" | "replaces" | "featureLevel">;
+
 interface JoinRequest extends Pick<JoinQuestion, "record" | "replaces" | "lost" | "featureLevel"> {
   readonly until: number;
 }
@@ -59,7 +61,8 @@ export class JoinRequests implements TurnPart {
   readonly #context: NodeContext;
   /** What the leader is to take into the configuration, and until when. */
   readonly #requests = new Map<MemberId, JoinRequest>();
-
+  /** The members that this leader has taken in lately, and until when they may take to connect. */
+  readonly #expected = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
 
   constructor(context: NodeContext, lostDisks: LostDisks) {
@@ -88,7 +91,7 @@ export class JoinRequests implements TurnPart {
       if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
       return { kind: "joined", clusterId: identity.clusterId, id: known.id, index: raft.configurationIndex, founding: baseOf(raft) };
     }
-    const refusal = refusalOf(raft, { record, replaces, featureLevel });
+    const refusal = this.#refusalOf(raft, { record, replaces, featureLevel });
     if (refusal !== undefined) return refused(refusal);
     if (raft.role !== "leader") {
       for (const { id, name } of members) if (name === record.name) this.#lostDisks.note(id);
@@ -103,6 +106,13 @@ export class JoinRequests implements TurnPart {
       this.#requests.set(record.id, { record, replaces, lost, featureLevel, until: environment.clock.now() + REQUEST_MS });
     wake();
     return { kind: "wait" };
+  }
+
+  /** A member that has just joined does not answer yet, but its address is taken. */
+  #refusalOf(raft: Raft, question: Applicant): string | undefined {
+    const now = this.#context.environment.clock.now();
+    for (const [id, until] of this.#expected) if (now > until) this.#expected.delete(id);
+    return refusalOf(raft, question, (id) => this.#expected.has(id) || isActive(raft, id));
   }
 
   isIdle(): boolean {
@@ -120,7 +130,7 @@ export class JoinRequests implements TurnPart {
       const isMember = members.some((member) => member.id === id || member.incarnation === record.incarnation);
       const isDone = raft.role !== "leader" || now > until || isMember;
       // Another node may have taken the name or the address since the request was judged.
-      const isTaken = refusalOf(raft, request) !== undefined || isAnswering(raft, record) || !isNamed(raft.configuration, request);
+      const isTaken = this.#refusalOf(raft, request) !== undefined || isAnswering(raft, record) || !isNamed(raft.configuration, request);
       if (isDone || isTaken) this.#requests.delete(id);
       else if (raft.ready && raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration)) {
         // A learner of this name was lost. A voter stays until the new member can take its place.
@@ -131,6 +141,7 @@ export class JoinRequests implements TurnPart {
             ? { ...record, promotable: lost?.promotable ?? record.promotable }
             : { ...added, name: record.name, incarnation: record.incarnation, promotable: added.promotable && record.promotable };
         const isKept = (other: MemberId): boolean => other !== lost?.id && other !== joined.id;
+        this.#expected.set(joined.id, now + REQUEST_MS);
         raft.proposeConfiguration({
           voters: incoming,
           learners: [...learners.filter(isKept), joined.id],
@@ -145,16 +156,13 @@ export class JoinRequests implements TurnPart {
  * Returns why the node cannot be a member beside the others, or undefined. If a member is gone, its
  * address can belong to somebody else by now. Only the leader knows who is there.
  */
-function refusalOf(
-  raft: Raft,
-  { record, replaces, featureLevel }: Pick<JoinQuestion, "record" | "replaces" | "featureLevel">,
-): string | undefined {
+function refusalOf(raft: Raft, { record, replaces, featureLevel }: Applicant, isThere: (id: MemberId) => boolean): string | undefined {
   const { configuration } = raft;
   const { members, featureLevel: wanted } = configuration;
   if (featureLevel < wanted) return tooOld(wanted, featureLevel);
   if (wanted < MEMBERS_LEVEL) return NOT_UPGRADED;
   const added = addedAt(configuration, record);
-  const isAtItsPlace = (member: MemberRecord): boolean => sharePlace(member.peerAddress, record.peerAddress) && isActive(raft, member.id);
+  const isAtItsPlace = (member: MemberRecord): boolean => sharePlace(member.peerAddress, record.peerAddress) && isThere(member.id);
   const taken = members.find((member) => member !== added && (member.name === record.name ? !replaces : isAtItsPlace(member)));
   if (taken !== undefined) {
     const advice = taken.name === record.name ? '; if its disk is gone, say ifWiped: "replace"' : "";

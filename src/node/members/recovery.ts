@@ -100,7 +100,7 @@ export function explainUnsynced(error: unknown, { unsafeNoFsync, peer }: NodeOpt
   const advice =
     peer === undefined
       ? "restore a backup, or begin anew with an empty directory"
-      : "the other members go on without this one; to have it back, restore a backup of them on all members, in new directories";
+      : 'the other members go on without this one; to have it back, move the directory away, and say ifWiped: "replace"';
   const message = `${error.message}. Its directory was written with unsafeNoFsync, and a power cut can leave it so: ${advice}`;
   return new EngineError("CORRUPT", message, error.details, { mayHaveApplied: error.mayHaveApplied, cause: error });
 }
@@ -165,7 +165,7 @@ function stateKind(options: NodeOptions): "user" | undefined {
 function lost(what: string, found: string): EngineError {
   return new EngineError(
     "CORRUPT",
-    `the data directory is not whole: ${found}. Votes of a member that has forgotten could undo acknowledged writes: put the directory back as it was, or restore a backup on all members`,
+    `the data directory is not whole: ${found}. Votes of a member that has forgotten could undo acknowledged writes: put the directory back as it was, or take an empty one and say ifWiped: "replace", or restore a backup on all members`,
     { path: what, offset: 0, expected: "identity and log of one member", found },
   );
 }
