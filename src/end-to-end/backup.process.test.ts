@@ -61,7 +61,7 @@ test("a backup under write load restores to the state of its revision", { timeou
   assert.equal(keys, model.size);
 
   const dataDir = path.join(directory, "restored");
-  assert.deepEqual(await Engine.restore({ from: createReadStream(file), dataDir }), { revision, keys });
+  assert.deepEqual(await Engine.restore({ from: createReadStream(file), bumpRevision: 0, dataDir }), { revision, keys });
   const restored = await Engine.open({ dataDir });
   for await (const kv of restored.scan({ all: true })) {
     const expected = model.get(kv.key);

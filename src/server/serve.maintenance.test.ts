@@ -36,7 +36,7 @@ void test("A snapshot comes in parts that say how much is left, ends with its di
   const from = (async function* () {
     yield* blobs;
   })();
-  assert.deepEqual(await Engine.restore({ from, dataDir: path.join(directory, "data") }), { revision: 61, keys: 60 });
+  assert.deepEqual(await Engine.restore({ from, bumpRevision: 0, dataDir: path.join(directory, "data") }), { revision: 61, keys: 60 });
 });
 
 /** Returns the size of all files below a directory. */

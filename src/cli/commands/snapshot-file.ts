@@ -64,7 +64,7 @@ export const snapshotRestore: ProgramCommand = {
         name: "bump-revision",
         kind: "number",
         value: "COUNT",
-        help: "Raises the revision by this number, and drops the history before it. Default: 0",
+        help: "Raises the revision by this number, and drops history. Default: 1000000000",
       },
       { name: "mark-compacted", kind: "flag", help: "--bump-revision does this already", hidden: true },
       { name: "initial-advertise-peer-urls", kind: "text", help: "--initial-cluster says this already", hidden: true },
@@ -78,7 +78,7 @@ export const snapshotRestore: ProgramCommand = {
     ],
     notes: [
       "For a cluster, restore the same file on each member with the same --initial-cluster. Then start all members with it.",
-      "All leases begin again with their whole time. Use --bump-revision if clients may have seen later revisions than the backup has.",
+      "All leases begin again with their whole time. --bump-revision 0 keeps the history, but tokens of locks may then repeat.",
     ],
   },
   run: async (line, world) => {
@@ -93,7 +93,7 @@ export const snapshotRestore: ProgramCommand = {
         dataDir,
         name,
         bootstrap,
-        bumpRevision: line.number("bump-revision") ?? 0,
+        bumpRevision: line.number("bump-revision"),
         signal: world.signal,
       }),
     );

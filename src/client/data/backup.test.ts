@@ -80,12 +80,12 @@ before(async () => {
 });
 
 const restore = (bytes: Uint8Array, options: Partial<RestoreOptions> = {}): ReturnType<typeof Engine.restore> =>
-  Engine.restore({ from: pieces(bytes), dataDir: newDirectory(), ...options });
+  Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
 
 test("a restored engine has the same data, history and revision, however the bytes of the backup are divided", async () => {
   for (const length of [1, 7, 100_000]) {
     const dataDir = newDirectory();
-    const restored = await Engine.restore({ from: pieces(small.bytes, length), dataDir });
+    const restored = await Engine.restore({ from: pieces(small.bytes, length), bumpRevision: 0, dataDir });
     assert.deepEqual(restored, { revision: small.revision, keys: small.kvs.length });
     const engine = await Engine.open({ dataDir, thread: "inline" });
     assert.deepEqual(await everything(engine), small.kvs);
@@ -108,7 +108,7 @@ test("a backup of an engine with one kind of store can be restored and opened wi
   let { bytes } = small;
   for (const store of ["memory", "segments", "memory"] as const) {
     const dataDir = newDirectory();
-    await Engine.restore({ from: pieces(bytes), dataDir, name: "one" });
+    await Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir, name: "one" });
     for (let opening = 0; opening < 2; opening++) {
       const engine = await Engine.open({ dataDir, store, thread: "inline" });
       assert.equal(engine.name, "one");
@@ -127,7 +127,7 @@ test("after a restore, each lease has its whole time to live again, and expires 
   const bytes = await gather(source.maintenance.backup());
   await source.close();
   const dataDir = newDirectory();
-  await Engine.restore({ from: pieces(bytes), dataDir });
+  await Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir });
   const engine = await Engine.open({ dataDir, thread: "inline" });
   const watch = engine.watch("gone", { fromRevision: 2 });
   const causes: unknown[] = [];
@@ -148,12 +148,26 @@ test("each restore founds a new cluster with an id of its own", async () => {
   const ids = new Set<string>();
   for (let i = 0; i < 2; i++) {
     const dataDir = newDirectory();
-    await Engine.restore({ from: pieces(small.bytes), dataDir });
+    await Engine.restore({ from: pieces(small.bytes), bumpRevision: 0, dataDir });
     const engine = await Engine.open({ dataDir, thread: "inline" });
     ids.add(engine.clusterId);
     await engine.close();
   }
   assert.equal(ids.size, 2);
+});
+
+test("by default a restored cluster repeats no revision that the old one gave after the backup", async () => {
+  const old = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const before = await old.put("a", "1");
+  const bytes = await gather(old.maintenance.backup());
+  const lost = await old.put("a", "2");
+  await old.close();
+  const dataDir = newDirectory();
+  assert.equal((await Engine.restore({ from: pieces(bytes), dataDir })).revision, before.revision + 1_000_000_000);
+  const engine = await Engine.open({ dataDir });
+  const { revision } = await engine.put("a", "3");
+  await engine.close();
+  assert.ok(revision > lost.revision);
 });
 
 test("a restore with bumpRevision raises the revision and drops the history", async () => {
@@ -193,7 +207,7 @@ test("pipeline() can write a backup to a file, and the file can be restored", as
   await pipeline(source.maintenance.backup(), createWriteStream(file));
   const kvs = await everything(source);
   const dataDir = newDirectory();
-  assert.equal((await Engine.restore({ from: createReadStream(file), dataDir })).keys, 3_000);
+  assert.equal((await Engine.restore({ from: createReadStream(file), bumpRevision: 0, dataDir })).keys, 3_000);
   const engine = await Engine.open({ dataDir });
   assert.deepEqual(await everything(engine), kvs);
   await engine.close();

@@ -14,6 +14,7 @@ import type { Clock } from "../../host/clock.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { loadBackup, writeRestoredMember, type Beginning, type LoadedBackup } from "../../node/members/restored-member.ts";
+import { SURVIVOR_STEP } from "../../node/survivor.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
 import { checkNumber, checkOptions, checkSignal } from "../checks.ts";
 import { checkBootstrap, checkName } from "../options/bootstrap.ts";
@@ -35,9 +36,10 @@ export interface RestoreOptions {
   /** The name of this member. It is required with `bootstrap`. The default is the host's name. */
   readonly name?: string | undefined;
   /**
-   * Raises the revision by this number, and drops all history. Give more than the number of writes
-   * since the backup. Then a client that has seen later revisions of the old cluster gets
-   * COMPACTED. With the default 0, the history in the backup stays, and new revisions follow it.
+   * Raises the revision by this number, and drops all history. The default is 1,000,000,000. It
+   * must exceed the number of writes since the backup. Then no token of a lock is given twice, and
+   * a client that has seen later revisions of the old cluster gets COMPACTED. With 0, the history
+   * in the backup stays, and new revisions follow it.
    */
   readonly bumpRevision?: number | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -122,7 +124,7 @@ interface CheckedRestore {
 function checkRestore(options: RestoreOptions): CheckedRestore {
   if (typeof options !== "object" || options === null) throw invalidArgument("options", "it must be an object with from and dataDir");
   checkOptions(options, KNOWN, "options");
-  const { from, name, bumpRevision = 0, signal } = options;
+  const { from, name, bumpRevision = SURVIVOR_STEP, signal } = options;
   checkSignal(signal);
   if (signal?.aborted === true) throw aborted(signal, false);
   if (name !== undefined) checkName(name, "name");

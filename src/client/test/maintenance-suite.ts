@@ -62,7 +62,7 @@ export const maintenanceSuite: readonly ClientCase[] = [
         const from = (async function* () {
           yield* parts;
         })();
-        const { revision } = await Engine.restore({ from, dataDir });
+        const { revision } = await Engine.restore({ from, bumpRevision: 0, dataDir });
         const restored = await Engine.open({ dataDir, thread: "inline" });
         try {
           assert.equal(await restored.count({ prefix: "backup/" }), 200);
