@@ -58,6 +58,7 @@ import type { NodeOptions, PeerListener } from "./context/node-options.ts";
 import type { PendingCalls, TurnPart } from "./context/node-part.ts";
 import { openState, type OpenedState } from "./open-state.ts";
 import { createOpeningReport } from "./context/opening-report.ts";
+import { Outage } from "./consensus/outage.ts";
 import { StatusReport } from "./state-reports.ts";
 import { FRAME_FORWARD, FRAME_FORWARD_ACK, FRAME_SNAPSHOT_ACK, FRAME_SNAPSHOT_BEGIN, FRAME_SNAPSHOT_CHUNK } from "./frames/peer-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
@@ -118,6 +119,7 @@ export class Node {
   readonly #links: LinkProblems;
   readonly #duties: LeaderProposals;
   readonly #status: StatusReport;
+  readonly #outage = new Outage();
   readonly #space: Quota;
   readonly #fullMembers: FullMembers;
   readonly #fullDisk: FullDisk;
@@ -686,6 +688,7 @@ export class Node {
     this.#expire(now);
     this.#stepClosing(now);
     this.#status.refresh();
+    this.#outage.observe(this.#status.status, now);
     if (this.#status.isRemoved) this.#onRemoved();
     this.#flush();
     this.#arm(now);
@@ -717,6 +720,9 @@ export class Node {
 
   #onCall(call: ToNode, now: number): void {
     if (this.#phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.#refuse(call);
+    // A leader may have appeared in this very turn.
+    const refusal = this.#raft?.leader === undefined ? this.#outage.refusal(call, now) : undefined;
+    if (refusal !== undefined) return this.#context.post({ kind: "failed", call: answeredCall(call)!, error: toWire(refusal) });
     const handler = this.#handlers[call.kind] as ((call: ToNode, now: number) => void) | undefined;
     if (handler === undefined) this.#refuse(call);
     else handler(call, now);

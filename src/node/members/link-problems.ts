@@ -77,9 +77,9 @@ export class LinkProblems {
 
   /** Adds the problems to the error of a call that has waited for other members. */
   explain(message: FromNode): FromNode {
-    if (message.kind !== "failed" || message.error.code !== "TIMEOUT") return message;
-    const { waitedFor } = message.error.details as { readonly waitedFor?: string };
-    if (waitedFor !== "leader" && waitedFor !== "quorum") return message;
+    if (message.kind !== "failed") return message;
+    const { waitedFor, reason } = message.error.details as { readonly waitedFor?: string; readonly reason?: unknown };
+    if (waitedFor !== "leader" && waitedFor !== "quorum" && reason !== "noQuorum") return message;
     return { ...message, error: { ...message.error, message: withProblems(message.error.message, this.texts) } };
   }
 

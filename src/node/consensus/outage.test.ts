@@ -1,0 +1,43 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createTestCluster } from "../../testing/test-cluster.ts";
+
+test("a call fails at once with UNAVAILABLE if there has been no majority for longer than it may wait", async (context) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const engine = await cluster.leader();
+  await engine.put("a", "1");
+  await engine.get("a");
+  cluster.partition();
+  await assert.rejects(engine.put("early", ""), { code: "TIMEOUT", mayHaveApplied: true, isRetryable: false });
+  await cluster.clock.advance(4_000);
+
+  const begun = cluster.clock.now().getTime();
+  const calls = [
+    () => engine.put("a", "2"),
+    () => engine.increment("a"),
+    () => engine.update("a", () => "2"),
+    () => engine.get("a"),
+    () => engine.get("a", { consistency: "lease" }),
+    () => engine.get("a", { consistency: "eventual", stalenessMsMax: 100 }),
+    () => engine.range({ all: true }),
+    () => engine.lease({ ttlMs: 5_000 }),
+    () => engine.leases.list(),
+    () => engine.members(),
+    () => engine.cluster.moveLeader(),
+  ];
+  const unavailable = { code: "UNAVAILABLE", details: { reason: "noQuorum" }, mayHaveApplied: false, isRetryable: true };
+  for (const call of calls) await assert.rejects(call, unavailable);
+  assert.ok(cluster.clock.now().getTime() - begun < 100);
+  assert.equal(await engine.count({ prefix: "a" }, { consistency: "eventual" }), 1);
+  assert.equal((await engine.get("a", { consistency: "eventual", stalenessMsMax: 60_000 }))?.text(), "1");
+
+  const patient = engine.increment("a", 1, { timeoutMs: 60_000 });
+  await cluster.clock.advance(1_000);
+  await cluster.settle();
+  assert.equal(await patient, 2);
+
+  // The next outage counts from its own beginning, so a call waits through an election.
+  await cluster.crash((await cluster.leader()).name);
+  for (let i = 3; i < 30; i++) assert.equal(await cluster.engines[0]!.increment("a"), i);
+});
