@@ -42,7 +42,7 @@ export function bundle(root) {
       outExtension: { ".js": ".mjs" },
       allowOverwrite: true,
       format: "esm",
-      // prom-client is CommonJS, and loads Node's modules with require().
+      // ws is CommonJS, and loads Node's modules with require().
       banner: { js: 'import { createRequire } from "node:module";\nconst require = createRequire(import.meta.url);' },
       metafile: true,
     });

@@ -94,8 +94,9 @@ const parts = {
     leases: ". calls",
     watches: ". calls",
     cluster: ". options calls data",
+    metrics: "calls data cluster",
     recipes: ". calls/abort-listeners.ts calls/arguments.ts",
-    opening: ". certificates options calls raft-node.ts data leases watches cluster recipes",
+    opening: ". certificates options calls raft-node.ts data leases watches cluster metrics recipes",
   },
   api: {
     "answer-room.ts": "few-at-a-time.ts",

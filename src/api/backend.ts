@@ -16,7 +16,7 @@ import type { ReadWaiter, WriteWaiter } from "../client/calls/calls.ts";
 import type { Members } from "../client/cluster.ts";
 import type { Engine } from "../client/engine.ts";
 import type { Consistency } from "../client/kv.ts";
-import { internalsOf, type EngineInternals, type NodeInspection } from "../client/opening/engine-internals.ts";
+import { internalsOf, type EngineInternals } from "../client/opening/engine-internals.ts";
 import { memoryBounds, type MemoryBounds } from "../client/options/memory-bounds.ts";
 import type { FeedEntry } from "../client/watches/feed-entry.ts";
 import { FeedMember, type WatchReader } from "../client/watches/feed-member.ts";
@@ -30,8 +30,6 @@ import { PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
  * election timeouts.
  */
 export const REQUEST_TIMEOUT_MS = 7_000;
-/** The time for an inspection. /metrics must not wait for a node that does not answer. */
-const INSPECTION_MS = 1_000;
 
 /**
  * The events of one revision, in the packed form of core/kv/watches/event.ts. If the revision is
@@ -215,11 +213,6 @@ export class Backend {
   /** Returns the ids of all leases, in the order in which they expire. */
   leases(): Promise<LeaseIds> {
     return this.#internals.context.calls.leases(REQUEST_TIMEOUT_MS).reply;
-  }
-
-  /** Returns the state of the node in one of its turns. */
-  async inspect(): Promise<NodeInspection> {
-    return (await this.#internals.context.calls.inspect(INSPECTION_MS).reply).inspection;
   }
 
   async members(linearizable: boolean): Promise<Members> {

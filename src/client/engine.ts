@@ -64,6 +64,11 @@ export interface Engine extends Client {
   /** Returns what the application can answer at /livez and /readyz. */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
   /**
+   * Returns the metrics of this member in the text format of Prometheus. None of them is about the
+   * process, so you can append the text to that of your own registry. It never rejects.
+   */
+  metrics(): Promise<string>;
+  /**
    * With `leave`, the member first leaves its cluster for good, if the others keep a majority. That
    * may take `closeTimeoutMs` more. Otherwise the log says why it stays a member. Its directory
    * cannot be used again after it has left.

@@ -147,7 +147,6 @@ test("the published package contains the library, its types and its documents, b
     "asn1js",
     "croner",
     "pino",
-    "prom-client",
     "smol-toml",
     "ws",
     "yaml",

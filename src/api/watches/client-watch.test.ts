@@ -295,7 +295,7 @@ void test("Events that a client does not take are dropped at the bound, and its 
     // After it has caught up, it shares the feed with the other one. So the node has one watch.
     await engine.put("a", "last");
     await until(() => stuck.sent.length === 101 && other.sent.length === 101);
-    assert.equal((await context.backend.inspect()).watches, 1);
+    assert.match(await context.backend.client.metrics(), /^etcd_debugging_mvcc_watcher_total 1$/m);
   });
 });
 
@@ -356,7 +356,7 @@ void test("A revision that is too large for the memory reaches each client whole
       assert.ok(inParts.sent.slice(0, keys).every((event) => event.revision === revision + 1));
       for (const client of all) client.close();
       assert.equal(watches.bytes, 0);
-      assert.equal((await context.backend.inspect()).watches, 0);
+      assert.match(await context.backend.client.metrics(), /^etcd_debugging_mvcc_watcher_total 0$/m);
     },
     "worker",
     { bytesMax: 1 << 20 },

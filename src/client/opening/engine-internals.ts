@@ -12,8 +12,6 @@ import type { LocalReads } from "../data/reads.ts";
 import type { Scope } from "../recipes/scope.ts";
 import type { LocalWatches } from "../watches/watches.ts";
 
-/** The state of a node, as it tells it when it is asked. */
-export type { CertificateStatus, NodeInspection } from "../../node/context/boundary.ts";
 export { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../../core/time-histogram.ts";
 
 /** The parts of an embedded engine. */

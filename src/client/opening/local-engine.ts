@@ -45,6 +45,7 @@ import { LocalMaintenance } from "../cluster/maintenance.ts";
 import { LocalReads } from "../data/reads.ts";
 import { LocalTransactions } from "../data/transactions.ts";
 import { LocalWatches } from "../watches/watches.ts";
+import { engineMetrics } from "../metrics/engine-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { EngineEnd, openFront, type Opened } from "./lifecycle.ts";
 import { LocalWrites } from "../data/writes.ts";
@@ -251,6 +252,10 @@ export class LocalEngine extends NodeClient implements Engine {
 
   watchMembers(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<Members> {
     return this.#status.members.follow(followSignal(options));
+  }
+
+  metrics(): Promise<string> {
+    return engineMetrics(this.#context.calls, this.#status, this.#reads);
   }
 
   close(options?: CloseOptions): Promise<void> {
