@@ -166,6 +166,17 @@ export function assertInvariant(holds: boolean, invariant: string): asserts hold
   if (!holds) throw new EngineError("INTERNAL", `broken invariant: ${invariant}`, { invariant });
 }
 
+/**
+ * Some calls have several steps, and give each step the time that is left. If a step ends with
+ * TIMEOUT, this returns an error that names the limit of the whole call.
+ */
+export function namingLimit(error: unknown, timeoutMs: number): unknown {
+  if (!EngineError.is(error, "TIMEOUT") || error.details.timeoutMs === timeoutMs) return error;
+  const { details, mayHaveApplied, cause } = error;
+  const message = error.message.replace(`${details.timeoutMs} ms`, `${timeoutMs} ms`);
+  return new EngineError("TIMEOUT", message, { ...details, timeoutMs }, { mayHaveApplied, cause });
+}
+
 /** Returns the message of whatever was thrown. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);

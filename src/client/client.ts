@@ -11,6 +11,8 @@ import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
 import type { Presence, RegisterOptions, Schedule, ScheduleContext, ScheduleOptions, Singleton, SingletonOptions } from "./job.ts";
 import type { Election, HeldContext, Lock, LockOptions } from "./lock.ts";
+import type { Collection, CollectionOptions } from "./collection.ts";
+import type { View } from "./view.ts";
 import type { WatchOptions, Watch } from "./watch.ts";
 import type {
   Key,
@@ -37,6 +39,33 @@ export interface Client extends Primitives, Recipes {}
 
 /** The calls that are written only on the primitive calls. Closing a client ends what they made. */
 export interface Recipes {
+  /**
+   * Reads the key, calls `change`, and writes what it returns. If somebody else has written the
+   * key meanwhile, `change` is called again with the new key-value. If `change` returns undefined,
+   * the key stays as it is, and so does this call. An error of `change` rejects the call.
+   *
+   * Updates of one key through one client take turns, so `change` must not wait for another of
+   * them. A given `timeoutMs` covers the wait and all attempts. The default one begins again
+   * whenever an update before this one succeeds.
+   */
+  update(
+    key: Key,
+    change: (current: KeyValue | undefined) => Value | undefined | Promise<Value | undefined>,
+    options?: PutOptions,
+  ): Promise<PutResult | undefined>;
+  /**
+   * Makes a copy of a range in this process, and keeps it up to date until it is closed. The copy
+   * begins with every write that was acknowledged before the call. The options limit only this call.
+   */
+  view(target: Target, options?: CallOptions): Promise<View>;
+  /** Returns typed access to the documents under `name/`. It makes no call, and needs no closing. */
+  collection<In, Out>(name: string, options: CollectionOptions<In, Out>): Collection<In, Out>;
+  /**
+   * Returns a client that puts `prefix` before all keys and names, and takes it off all answers. Its
+   * `cluster` and `maintenance` reject with PERMISSION_DENIED. Closing it ends only what it made.
+   */
+  namespace(prefix: string): Client;
+
   /**
    * Waits until all who asked earlier have had the lock. It is not reentrant. By default it waits
    * for `ttlMs` and five seconds, and then rejects with a TIMEOUT that names the holder.
@@ -103,17 +132,6 @@ export interface Primitives extends AsyncDisposable {
    */
   increment(key: Key, by?: number, options?: IncrementOptions): Promise<number>;
 
-  /**
-   * Reads the key, calls `change`, and writes what it returns. If somebody else has written the
-   * key meanwhile, `change` is called again with the new key-value. If `change` returns undefined,
-   * the key stays as it is, and so does this call. The timeout covers all attempts. An error of
-   * `change` rejects the call.
-   */
-  update(
-    key: Key,
-    change: (current: KeyValue | undefined) => Value | undefined | Promise<Value | undefined>,
-    options?: PutOptions,
-  ): Promise<PutResult | undefined>;
   /**
    * Does the operations of `success` if every comparison holds, and otherwise those of `failure`.
    * All of them happen at one revision, or none. A transaction that only gets and ranges is a

@@ -6,6 +6,7 @@ import { decodeText, encodeText } from "../host/text.ts";
 import { inspect, type InspectOptionsStylized } from "node:util";
 import { invalidArgument } from "../errors.ts";
 import type { Bytes, KeyMeta, KeyValue } from "./kv.ts";
+import type { WatchEvent } from "./watch.ts";
 
 /** Throws INVALID_ARGUMENT if the bytes are not UTF-8. */
 export function textOf(bytes: Uint8Array, what: string): string {
@@ -157,4 +158,43 @@ export function createKeyValueOf(key: Uint8Array | string, kv: Omit<KeyValuePart
 
 export function createKeyMeta(kv: KeyValueParts): KeyMeta {
   return new StoredKeyMeta(kv);
+}
+
+/** Makes the event of a deleted key. */
+export function createDeletion(key: Uint8Array | string, cause: DeleteEvent["cause"], prevKv: KeyValue | undefined): WatchEvent {
+  return new Deletion(key, cause, prevKv);
+}
+
+type DeleteEvent = WatchEvent & { readonly kind: "delete" };
+
+class Deletion {
+  readonly kind = "delete";
+  readonly cause: "request" | "expiry" | "revocation" | undefined;
+  readonly prevKv: KeyValue | undefined;
+  #key: Uint8Array | string;
+
+  constructor(key: Uint8Array | string, cause: "request" | "expiry" | "revocation" | undefined, prevKv: KeyValue | undefined) {
+    this.#key = key;
+    this.cause = cause;
+    this.prevKv = prevKv;
+  }
+
+  get keyBytes(): Bytes {
+    return keyBytesOf(this.#key);
+  }
+
+  get key(): string {
+    if (typeof this.#key !== "string") this.#key = textOf(this.#key, "key");
+    return this.#key;
+  }
+
+  /** For JSON.stringify. A key that is not text stands as `keyBase64`. */
+  toJSON(): Record<string, unknown> {
+    const { kind, cause, prevKv } = this;
+    return { kind, ...shownBytes("key", this.#key), cause, ...(prevKv === undefined ? {} : { prevKv }) };
+  }
+
+  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
+    return inspect(this.toJSON(), options);
+  }
 }

@@ -34,6 +34,9 @@ const FEATURE_LEVELS: readonly FeatureLevel[] = [
  */
 export const MEMBERS_LEVEL = 2;
 
+/** From this level on there are increments, and several times to live in one transaction. */
+export const COUNTERS_LEVEL = 2;
+
 /** The highest level that this program knows. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
 

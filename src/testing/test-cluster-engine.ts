@@ -3,6 +3,7 @@
  * the engine, the time driver lets virtual time pass. If the machine crashes, all of them reject,
  * because the application on that machine would end too.
  */
+import { failure } from "../client/caller-stack.ts";
 import type { Engine } from "../client/engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 import { EngineError } from "../errors.ts";
@@ -10,10 +11,12 @@ import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */
 const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster"]);
-/** Methods of a lease that return at once, even after the machine has crashed. */
-const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon"]);
+/** Methods of a lease or a collection that return at once, even after a crash. */
+const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
+/** The same for a view, which keeps its last state. */
+const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
 /** Methods that return a handle at once. After a crash they throw. */
-const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule"]);
+const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace"]);
 /** The answers of isLeader(), leader() and health() after the machine has crashed. */
 const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
@@ -22,7 +25,7 @@ const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<strin
 ]);
 /** Methods that return a stream. After a crash, reading from the stream rejects. */
 const STREAMS: ReadonlySet<string | symbol> = new Set([
-  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges", "observe"],
+  ...["scan", "watch", "watchMembers", "stateChanges", "leaderChanges", "observe", "changes"],
   Symbol.asyncIterator,
 ]);
 
@@ -30,6 +33,12 @@ export interface FollowedEngine {
   readonly engine: Engine;
   /** Makes everything that is under way reject, because the machine has crashed. */
   end(): void;
+}
+
+/** The driver breaks the chain of promises by which an error finds its caller. This mends it. */
+function toCaller(error: unknown): PromiseLike<never> {
+  if (EngineError.is(error)) return failure(error);
+  throw error;
 }
 
 export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine {
@@ -44,8 +53,8 @@ export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine
   const follow = (result: unknown): unknown => {
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
-    if ("then" in result) return driver.wait((result as Promise<unknown>).then(handle), onEnd);
-    return Symbol.asyncIterator in result || "next" in result || "campaign" in result ? wrap(result) : handle(result);
+    if ("then" in result) return driver.wait((result as Promise<unknown>).then(handle), onEnd).catch(toCaller);
+    return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result ? wrap(result) : handle(result);
   };
   /** Wraps values that have methods of their own, for example a lease. */
   const handle = (value: unknown): unknown =>
@@ -54,16 +63,16 @@ export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine
     new Proxy(object, {
       get: (_, name) => {
         const value: unknown = Reflect.get(object, name, object);
-        if (object === target && SERVICES.has(name)) return wrap(value as object);
+        if (SERVICES.has(name)) return wrap(value as object);
         if (typeof value !== "function") return value;
-        if (AT_ONCE.has(name)) return value.bind(object) as unknown;
+        if (AT_ONCE.has(name) || ("stalenessMs" in object && VIEW_READS.has(name))) return value.bind(object) as unknown;
         return (...parameters: readonly unknown[]): unknown => {
           if (isOver) {
             if (ANSWERS_AFTER_CRASH.has(name)) return ANSWERS_AFTER_CRASH.get(name);
             if (HANDLES.has(name)) throw gone();
             if (name === "ref" || name === "unref") return proxy;
             if (name === "close" || name === Symbol.asyncDispose) return Promise.resolve();
-            return STREAMS.has(name) ? endedStream : Promise.reject(gone());
+            return STREAMS.has(name) || (name === "list" && "putOp" in object) ? endedStream : Promise.reject(gone());
           }
           return follow(Reflect.apply(value, object, parameters));
         };

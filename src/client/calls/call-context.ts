@@ -5,12 +5,12 @@
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { forgetAbort, onAbortOf } from "./abort-listeners.ts";
 import { failure } from "../caller-stack.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../checks.ts";
-import { packingError } from "./refusal-errors.ts";
+import { packingError, refusalError } from "./refusal-errors.ts";
 import type { Calls } from "./calls.ts";
 import type { Consistency } from "../../node/context/boundary.ts";
 import type { ReadOptions } from "../kv.ts";
@@ -111,6 +111,25 @@ export class EngineContext {
   }
 
   /**
+   * Sends a call that needs a higher feature level than this thread knows of. A node that has just
+   * started may not know the level yet, so a linearizable read asks for it first. If it is too low,
+   * the call rejects with UNSUPPORTED, and nothing reaches the log.
+   */
+  async atLevel<T>(level: number, { signal, timeoutMs }: CommandCall, send: (leftMs: number) => Promise<T>): Promise<T> {
+    const { calls, clock } = this;
+    const begunAt = clock.now();
+    const { call, reply } = calls.members(timeoutMs);
+    const { members } = await this.cancellable(signal, call, reply);
+    calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
+    if (calls.featureLevel < level) throw refusalError({ code: "unsupported", max: 0, lease: undefined });
+    try {
+      return await send(Math.max(0, Math.ceil(timeoutMs - (clock.now() - begunAt))));
+    } catch (error) {
+      throw namingLimit(error, timeoutMs);
+    }
+  }
+
+  /**
    * Returns a promise that rejects when the signal aborts. The call goes on in its batch, but its
    * answer is ignored.
    */
@@ -150,17 +169,6 @@ export class EngineContext {
       onAbortOf(signal, onAbort);
     });
   }
-}
-
-/**
- * Some calls have several steps, and give each step the time that is left. If a step ends with
- * TIMEOUT, this returns an error that names the limit of the whole call.
- */
-export function namingLimit(error: unknown, timeoutMs: number): unknown {
-  if (!EngineError.is(error, "TIMEOUT") || error.details.timeoutMs === timeoutMs) return error;
-  const { details, mayHaveApplied, cause } = error;
-  const message = error.message.replace(`${details.timeoutMs} ms`, `${timeoutMs} ms`);
-  return new EngineError("TIMEOUT", message, { ...details, timeoutMs }, { mayHaveApplied, cause });
 }
 
 /** Returns the error of a call whose signal has aborted. */

@@ -94,11 +94,7 @@ export function refusalError(refusal: Refusal): EngineError {
     case "sessionSlotsMax":
       return sessionError(code, max);
     case "malformed":
-      return new EngineError(
-        "UNSUPPORTED",
-        "the members refuse the command as malformed: it may be newer than the feature level of the cluster",
-        { feature: code, server: "member" },
-      );
+      return new EngineError("UNSUPPORTED", "the members refuse the command as malformed", { feature: code, server: "member" });
     case "unsupported":
       return new EngineError(
         "UNSUPPORTED",

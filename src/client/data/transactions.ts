@@ -1,25 +1,19 @@
-/**
- * Transactions of the embedded engine, and `update`, which is built on them. Each transaction
- * becomes one command in the batch of the tick, or one read.
- */
-import { TIMER_MS_MAX } from "../../host/clock.ts";
-import { packTxn } from "../../core/kv/commands/txn-codec.ts";
+/** Transactions. Each becomes one command in the batch of the tick, or one read. */
+import { COUNTERS_LEVEL } from "../../core/levels.ts";
+import { checkTxn } from "../../core/kv/commands/txn-check.ts";
+import { packTxn, readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import type { EngineError } from "../../errors.ts";
 import { failure } from "../caller-stack.ts";
-import { checkFlag, checkOptions, describeValue } from "../checks.ts";
-import { leaseIdOf, toBytes } from "../calls/arguments.ts";
-import { aborted, CALL_OPTIONS, namingLimit, type EngineContext } from "../calls/call-context.ts";
+import { checkOptions } from "../checks.ts";
+import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
 import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
 import type { WriteWaiter } from "../calls/calls.ts";
-import type { CallOptions, Key, KeyMeta, KeyValue, PutOptions, PutResult, Value } from "../kv.ts";
+import type { CallOptions, KeyMeta } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
-
-const KNOWN_UPDATE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "lease", "ttlMs", "ignoreLease", "prevKv"]);
-const NOTHING = new Uint8Array(0);
 
 /** The result of any transaction. The public type is more precise. */
 interface AnyTxnResult {
@@ -68,6 +62,11 @@ export class LocalTransactions {
         return resultOf(txn, reader, settings.answerBytesMax);
       });
     }
+    if (calls.featureLevel < COUNTERS_LEVEL && checkTxn(txn, settings.txnOpsMax, calls.featureLevel) !== undefined) {
+      // The caller may change its bytes while the level is confirmed.
+      const copy = readTxn(packed.slice()) as TxnCommand;
+      return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, (leftMs) => this.#run(copy, leftMs, signal));
+    }
     if (signal === undefined) {
       const waiter = new TxnWaiter(txn, settings.answerBytesMax);
       calls.writes(timeoutMs).txn(packed);
@@ -80,88 +79,6 @@ export class LocalTransactions {
       (result) => resultOf(txn, result, settings.answerBytesMax),
     );
   }
-
-  async update(
-    key: Key,
-    change: (current: KeyValue | undefined) => Value | undefined | Promise<Value | undefined>,
-    options: PutOptions = {},
-  ): Promise<PutResult | undefined> {
-    checkOptions(options, KNOWN_UPDATE, "options");
-    if (typeof change !== "function") throw invalidArgument("change", `it must be a function, not ${describeValue(change)}`);
-    const { ttlMs, prevKv = false, ignoreLease = false, signal } = options;
-    checkFlag(prevKv, "prevKv");
-    checkFlag(ignoreLease, "ignoreLease");
-    const lease = leaseIdOf(options.lease);
-    const { clock } = this.#context;
-    const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
-    const until = clock.now() + timeoutMs;
-    // The key is copied, because the caller may change its bytes while this call waits.
-    const keyBytes = new Uint8Array(toBytes(key, "key"));
-    const get: TxnCommandOp = { kind: "get", key: keyBytes };
-    let now = await this.#run({ compare: [], success: [get], failure: [] }, timeoutMs, signal);
-    for (;;) {
-      const current = now.results[0] as KeyValue | undefined;
-      const answer = change(current);
-      const wanted = isPromise(answer) ? await this.#answerOf(answer, { until, timeoutMs, signal }) : answer;
-      if (wanted === undefined) return undefined;
-      const value = new Uint8Array(toBytes(wanted, "value"));
-      const leftMs = until - clock.now();
-      if (leftMs <= 0) throw notUpdated(timeoutMs);
-      // A key that does not exist has no lease to stay on.
-      const keepsLease = ignoreLease && current !== undefined;
-      now = await this.#run(
-        {
-          compare: [
-            {
-              where: keyBytes,
-              target: "modRevision",
-              result: "equal",
-              number: current?.modRevision ?? 0,
-              value: NOTHING,
-              lease: undefined,
-            },
-          ],
-          success: [{ kind: "put", key: keyBytes, value, lease, ttlMs, ignoreValue: false, ignoreLease: keepsLease, prevKv }],
-          failure: [get],
-        },
-        this.#context.timeout(leftMs, signal),
-        signal,
-      ).catch((error: unknown) => {
-        throw namingLimit(error, timeoutMs);
-      });
-      if (now.succeeded) return now.results[0] as PutResult;
-    }
-  }
-
-  /**
-   * Waits for the promise of the caller's function until the time of the call is over. The promise
-   * may never settle.
-   */
-  #answerOf<T>(
-    answer: PromiseLike<T>,
-    { until, timeoutMs, signal }: { readonly until: number; readonly timeoutMs: number; readonly signal: AbortSignal | undefined },
-  ): Promise<T> {
-    const { clock } = this.#context;
-    return this.#context.abortable(signal, false, (resolve, reject) => {
-      if (signal?.aborted === true) reject(aborted(signal, false));
-      const leftMs = Math.max(0, until - clock.now());
-      const timer = leftMs > TIMER_MS_MAX ? undefined : clock.setTimer(leftMs, () => reject(notUpdated(timeoutMs)));
-      const settle = (): void => timer?.cancel();
-      answer.then(resolve, reject).then(settle, settle);
-    });
-  }
-}
-
-/** Accepts a promise of any realm, and every object that behaves like one. */
-function isPromise(answer: Value | undefined | Promise<Value | undefined>): answer is Promise<Value | undefined> {
-  return typeof (answer as Partial<PromiseLike<unknown>> | undefined)?.then === "function";
-}
-
-function notUpdated(timeoutMs: number): EngineError {
-  return new EngineError("TIMEOUT", `the key was not updated within ${timeoutMs} ms: nothing was changed`, {
-    timeoutMs,
-    waitedFor: "queue",
-  });
 }
 
 /**

@@ -5,14 +5,14 @@
  */
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
-import { EngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { AppPulse } from "../../node/data/application-pulse.ts";
 import { HeldSlot, momentOf, type Moment } from "../../node/data/lease-deadline.ts";
 import { checkFlag, checkNumber, checkOptions } from "../checks.ts";
 import { leaseIdOf } from "../calls/arguments.ts";
-import { CALL_OPTIONS, namingLimit, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
 import { LocalLease } from "./kept-lease.ts";

@@ -223,14 +223,6 @@ export class LocalEngine extends NodeClient implements Engine {
     return this.#writes.increment(key, by, options);
   }
 
-  update(
-    key: Key,
-    change: (current: KeyValue | undefined) => Value | undefined | Promise<Value | undefined>,
-    options?: PutOptions,
-  ): Promise<PutResult | undefined> {
-    return this.#transactions.update(key, change, options);
-  }
-
   txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
     txn: Txn<S, F>,
     options?: CallOptions,

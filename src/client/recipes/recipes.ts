@@ -2,9 +2,14 @@
  * Gives a client its recipes: the calls that are written only on the primitive calls and a clock.
  * Every kind of client gets them here, so they behave the same in all.
  */
-import type { Primitives, Recipes } from "../client.ts";
+import type { Client, Primitives, Recipes } from "../client.ts";
 import type { SingletonOptions } from "../job.ts";
 import type { HeldContext, Lock, LockOptions } from "../lock.ts";
+import { DocumentCollection } from "./data/document-collection.ts";
+import { FollowedRange } from "./data/followed-range.ts";
+import { KeyView } from "./data/key-view.ts";
+import { Namespace } from "./data/namespace.ts";
+import { Updates } from "./data/updates.ts";
 import { registerKey } from "./jobs/presence.ts";
 import { ScheduledJob } from "./jobs/schedule.ts";
 import { startSingleton } from "./jobs/singleton.ts";
@@ -16,8 +21,8 @@ import { Scope, type RecipeHost } from "./scope.ts";
  * Adds the methods of Recipes to `client`. The client must close the returned scope before it ends
  * its own calls. Its class tells the compiler of the methods by an interface of the same name.
  */
-export function addRecipes(client: Primitives, host: RecipeHost): Scope {
-  const scope = new Scope(client, host);
+export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope): Scope {
+  const scope = new Scope(client, host, parent);
   // The methods are not enumerable, as those of a class.
   for (const [name, value] of Object.entries(recipesOf(scope)))
     Object.defineProperty(client, name, { value, writable: true, configurable: true });
@@ -25,7 +30,14 @@ export function addRecipes(client: Primitives, host: RecipeHost): Scope {
 }
 
 function recipesOf(scope: Scope): Recipes {
+  // The client has its recipes by the time that one of them is called.
+  const client = scope.client as Client;
+  const updates = new Updates(scope);
   return {
+    update: (key, change, options) => updates.update(key, change, options),
+    view: async (target, options) => new KeyView(await FollowedRange.open(scope, target, options)),
+    collection: (name, options) => new DocumentCollection(client, scope, name, options),
+    namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope)),
     lock: (name, options) => takeLock(scope, name, options),
     tryLock: (name, options) => tryLock(scope, name, options),
     withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) => withLock(scope, name, ...withOptions(rest)),

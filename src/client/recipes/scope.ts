@@ -26,18 +26,24 @@ export interface Owned {
 export class Scope {
   readonly client: Primitives;
   readonly host: RecipeHost;
+  readonly #parent: Scope | undefined;
   readonly #owned = new Set<Owned>();
   #isClosed = false;
   #closing: Promise<void> | undefined;
 
-  constructor(client: Primitives, host: RecipeHost) {
+  /**
+   * `parent` is given for a namespace. It owns this scope only while this one owns something. So a
+   * namespace can be made for each request, and needs no closing.
+   */
+  constructor(client: Primitives, host: RecipeHost, parent?: Scope) {
+    this.#parent = parent;
     this.client = client;
     this.host = host;
   }
 
   /** Is true from the moment at which close() is called. */
   get isClosed(): boolean {
-    return this.#isClosed;
+    return this.#isClosed || this.#parent?.isClosed === true;
   }
 
   get isEmpty(): boolean {
@@ -51,11 +57,13 @@ export class Scope {
       const details = { limit: "owned", max: OWNED_MAX, retryAfterMs: 1_000 };
       throw new EngineError("OVERLOADED", `this client has ${OWNED_MAX} locks, jobs and views already`, details);
     }
+    this.#parent?.own(this);
     this.#owned.add(owned);
   }
 
   forget(owned: Owned): void {
     this.#owned.delete(owned);
+    if (this.isEmpty) this.#parent?.forget(this);
   }
 
   /**
@@ -81,5 +89,6 @@ export class Scope {
       closed.then(end, end);
     });
     this.#owned.clear();
+    this.#parent?.forget(this);
   }
 }

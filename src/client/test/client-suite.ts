@@ -4,6 +4,8 @@
 import assert from "node:assert/strict";
 import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
+import { counterSuite } from "./counter-suite.ts";
+import { dataSuite } from "./data-suite.ts";
 import { code } from "./failing.ts";
 import { jobSuite } from "./job-suite.ts";
 import { lockSuite } from "./lock-suite.ts";
@@ -39,6 +41,8 @@ const words = (batch: WatchBatch): string[] => {
 
 export const clientSuite: readonly ClientCase[] = [
   ...transactionSuite,
+  ...counterSuite,
+  ...dataSuite,
   ...maintenanceSuite,
   ...lockSuite,
   ...jobSuite,

@@ -5,12 +5,10 @@
  */
 import { decodeText } from "../../host/text.ts";
 import type { Watched } from "../../node/context/boundary.ts";
-import { inspect, type InspectOptionsStylized } from "node:util";
 import { decodeWatchEvent, type UnpackedEvent } from "../../core/kv/watches/event.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
-import type { Bytes, KeyValue } from "../kv.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
-import { createKeyValueOf, keyBytesOf, shownBytes, textOf } from "../decoded-kv.ts";
+import { createKeyValueOf, createDeletion } from "../decoded-kv.ts";
 
 /** The memory of an entry besides its bytes. */
 const ENTRY_BYTES = 200;
@@ -86,7 +84,7 @@ export class FeedEntry {
 
 function eventOf({ kind, kv, created, cause, prevKv }: UnpackedEvent, key: Uint8Array | string): WatchEvent {
   const before = prevKv === undefined ? undefined : createKeyValueOf(key, prevKv);
-  return kind === "put" ? { kind, kv: createKeyValueOf(key, kv), created, prevKv: before } : new Deletion(key, cause, before);
+  return kind === "put" ? { kind, kv: createKeyValueOf(key, kv), created, prevKv: before } : createDeletion(key, cause, before);
 }
 
 function unpackEvents({ bytes, count }: Watched): readonly UnpackedEvent[] {
@@ -97,36 +95,4 @@ function unpackEvents({ bytes, count }: Watched): readonly UnpackedEvent[] {
     events.push(event);
   }
   return events;
-}
-
-class Deletion {
-  readonly kind = "delete";
-  readonly cause: "request" | "expiry" | "revocation" | undefined;
-  readonly prevKv: KeyValue | undefined;
-  #key: Uint8Array | string;
-
-  constructor(key: Uint8Array | string, cause: "request" | "expiry" | "revocation" | undefined, prevKv: KeyValue | undefined) {
-    this.#key = key;
-    this.cause = cause;
-    this.prevKv = prevKv;
-  }
-
-  get keyBytes(): Bytes {
-    return keyBytesOf(this.#key);
-  }
-
-  get key(): string {
-    if (typeof this.#key !== "string") this.#key = textOf(this.#key, "key");
-    return this.#key;
-  }
-
-  /** For JSON.stringify. A key that is not text stands as `keyBase64`. */
-  toJSON(): Record<string, unknown> {
-    const { kind, cause, prevKv } = this;
-    return { kind, ...shownBytes("key", this.#key), cause, ...(prevKv === undefined ? {} : { prevKv }) };
-  }
-
-  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
-    return inspect(this.toJSON(), options);
-  }
 }

@@ -213,9 +213,9 @@ export const TXN_CANARIES: readonly Canary[] = [
     name: "an update overwrites a change that it has not seen",
     edits: [
       {
-        file: "client/data/transactions.ts",
-        find: `              result: "equal",\n              number: current?.modRevision ?? 0,`,
-        replace: `              result: "less",\n              number: (current?.modRevision ?? 0) + 1_000_000,`,
+        file: "client/recipes/data/updates.ts",
+        find: "modRevision: current?.modRevision ?? 0 }",
+        replace: "modRevision: { lessThan: 1_000_000 } }",
       },
     ],
     profile: TRANSACTIONS,

@@ -15,7 +15,7 @@
  * different data.
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
-import { FEATURE_LEVEL, featureLevelOf } from "../../levels.ts";
+import { featureLevelOf } from "../../levels.ts";
 import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import { copyBytes, type KeyInterval } from "../../bytes.ts";
@@ -360,9 +360,7 @@ export class CommandBatch {
     shape.expectedBytes = expected.length;
     shape.ttlMs = ttlMs ?? 0;
     shape.lease = lease;
-    // An increment has no older form, so the members judge it. A node that has just started may not
-    // know yet which level its cluster has reached.
-    const fault = checkCommand(shape, op === OP_INCREMENT ? FEATURE_LEVEL : this.#featureLevel);
+    const fault = checkCommand(shape, this.#featureLevel);
     if (fault !== undefined) throw new CommandError({ code: fault, max: limitOf(fault), lease: undefined });
     if (length > this.#requestBytesMax) throw new CommandError({ code: "requestBytes", max: this.#requestBytesMax, lease: undefined });
     this.#reserve(length);

@@ -9,7 +9,7 @@
  */
 import { isCount } from "../../count.ts";
 import { compareBytes, intervalOf, type KeyInterval } from "../../bytes.ts";
-import { FEATURE_LEVEL } from "../../levels.ts";
+import { COUNTERS_LEVEL, FEATURE_LEVEL } from "../../levels.ts";
 import { COMMAND_BYTES_MAX, isTtl, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { canonicalLease } from "../table/lease-id.ts";
@@ -25,7 +25,7 @@ export function checkTxn(txn: TxnCommand, opsMax: number, featureLevel: number =
   const counted: Counted = { total: 0, puts: 0, deletions: 0, ttls: 0, increments: 0 };
   const fault = checkParts(txn, opsMax, 1, counted);
   if (fault !== undefined) return fault;
-  if (featureLevel < 2 && (counted.ttls > 1 || counted.increments > 0)) return "malformed";
+  if (featureLevel < COUNTERS_LEVEL && (counted.ttls > 1 || counted.increments > 0)) return "malformed";
   // Most transactions write so little that no key can be written twice.
   if (counted.puts === 0 || (counted.puts === 1 && counted.deletions === 0)) return undefined;
   return writesOf(txn.success) === undefined || writesOf(txn.failure) === undefined ? "duplicateKey" : undefined;

@@ -23,7 +23,7 @@
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitOf, type RefusalCode } from "../refusals.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
-import { FEATURE_LEVEL } from "../../levels.ts";
+import { COUNTERS_LEVEL, FEATURE_LEVEL } from "../../levels.ts";
 import { AMOUNT_BYTES, FLAG_IGNORE_LEASE, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_NO_END, FLAG_PREV_KV, FLAG_TTL } from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
@@ -338,7 +338,7 @@ export class TxnReader {
       case KIND_PUT:
         return this.#put(body, end, flags);
       case KIND_INCREMENT:
-        return this.#featureLevel >= 2 ? this.#increment(body, end, flags) : undefined;
+        return this.#featureLevel >= COUNTERS_LEVEL ? this.#increment(body, end, flags) : undefined;
       case KIND_DELETE:
         return this.#delete(body, end, flags);
       case KIND_GET: {

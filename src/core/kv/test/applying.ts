@@ -16,7 +16,7 @@ export interface PackedBatch {
 }
 
 export function batchOf(build: Build): PackedBatch {
-  const batch = new CommandBatch();
+  const batch = new CommandBatch(undefined, undefined, FEATURE_LEVEL);
   build(batch);
   const { count } = batch;
   return { record: batch.finish(), count };

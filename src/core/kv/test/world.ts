@@ -580,7 +580,7 @@ export class World {
 }
 
 function packedCommand(command: ModelCommand, opened: readonly string[]): Uint8Array {
-  const batch = new CommandBatch(64);
+  const batch = new CommandBatch(64, undefined, FEATURE_LEVEL);
   if (command.op === "openSession") batch.openSession(command);
   else if (command.op === "closeSession") batch.closeSession(wordsOf(sessionId(opened, command.nth)));
   else append(batch, command);

@@ -1,0 +1,153 @@
+/** Turns the documents of a collection into values and back, and checks them both ways. */
+import { isDeepStrictEqual, types } from "node:util";
+import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
+import { decodeText, encodeText } from "../../../host/text.ts";
+import type { CollectionOptions, DocumentSchema, Item, ItemEvent } from "../../collection.ts";
+import { textOf } from "../../decoded-kv.ts";
+import type { KeyValue } from "../../kv.ts";
+import type { WatchBatch } from "../../watch.ts";
+import type { KeyPrefix } from "./key-prefix.ts";
+
+type Codec = NonNullable<CollectionOptions<unknown, unknown>["codec"]>;
+type Verdict<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
+
+/** A stored document, or what is wrong with it. */
+export type ReadDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
+
+const JSON_CODEC: Codec = {
+  encode: (value) => encodeText(JSON.stringify(value)),
+  decode: (bytes) => JSON.parse(textOf(bytes, "value")) as unknown,
+};
+
+export class Documents<In, Out> {
+  readonly #schema: DocumentSchema<In, Out>;
+  readonly #codec: Codec;
+  readonly #prefix: KeyPrefix;
+
+  constructor({ schema, codec = JSON_CODEC }: CollectionOptions<In, Out>, prefix: KeyPrefix) {
+    if (typeof schema?.["~standard"]?.validate !== "function")
+      throw invalidArgument("schema", "it must be a Standard Schema, such as those of zod, valibot and arktype");
+    if (typeof codec?.encode !== "function" || typeof codec.decode !== "function")
+      throw invalidArgument("codec", "it must have the functions encode and decode");
+    this.#schema = schema;
+    this.#codec = codec;
+    this.#prefix = prefix;
+  }
+
+  /**
+   * Returns the bytes to store, and the document that readers will get. Throws INVALID_VALUE.
+   *
+   * The schema's output is stored if it is read back as the same. So defaults are fixed, and fields
+   * that the schema strips stay out. Otherwise the schema transforms, and would do so a second time
+   * at each read. Then the input is stored. A document that no reader would accept is refused.
+   */
+  async encode(key: string, input: In): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
+    const output = await this.#judge(() => input);
+    if ("issues" in output) throw invalidValue(key, output.issues);
+    let stored = await this.#readBack(output.value);
+    if ("issues" in stored || !isSameDocument(stored.value, output.value)) stored = await this.#readBack(input);
+    if (!("issues" in stored)) return stored;
+    const issues = stored.issues.map((issue) => ({ ...issue, message: `it cannot be stored and read back: ${issue.message}` }));
+    throw invalidValue(key, issues);
+  }
+
+  /** Never rejects. */
+  async read(kv: KeyValue): Promise<ReadDocument<Out>> {
+    const { keyBytes, createRevision, modRevision, version } = kv;
+    const id = this.#idOf(keyBytes);
+    if (decodeText(keyBytes) === undefined) return { id, issues: [{ message: "the id is not UTF-8" }] };
+    const verdict = await this.#judge(() => this.#codec.decode(kv.value));
+    return "issues" in verdict ? { id, ...verdict } : { id, ...verdict, createRevision, modRevision, version };
+  }
+
+  /** Rejects with INVALID_VALUE. */
+  async item(kv: KeyValue): Promise<Item<Out>> {
+    const read = await this.read(kv);
+    if ("issues" in read) throw invalidValue(Buffer.from(kv.keyBytes).toString(), read.issues);
+    return read;
+  }
+
+  async *events(batches: AsyncIterable<WatchBatch>): AsyncGenerator<ItemEvent<Out>, void> {
+    for await (const batch of batches) {
+      const { revision } = batch;
+      if (batch.kind === "reset") {
+        if (batch.reason !== "initial") yield { kind: "reset", revision };
+        for (const kv of batch.kvs) yield await this.#putEvent(kv, true, revision);
+      } else if (batch.kind === "events") {
+        for (const event of batch.events) {
+          if (event.kind === "put") yield await this.#putEvent(event.kv, event.created, revision);
+          else yield { kind: "delete", id: this.#idOf(event.keyBytes), revision };
+        }
+      }
+    }
+  }
+
+  async #putEvent(kv: KeyValue, created: boolean, revision: number): Promise<ItemEvent<Out>> {
+    const read = await this.read(kv);
+    return "issues" in read ? { kind: "invalid", ...read, revision } : { kind: "put", item: read, created, revision };
+  }
+
+  #idOf(key: Uint8Array): string {
+    return Buffer.from(this.#prefix.strip(key)).toString();
+  }
+
+  async #readBack(document: unknown): Promise<Verdict<Out> & { readonly bytes: Uint8Array }> {
+    let bytes = new Uint8Array(0);
+    const verdict = await this.#judge(() => {
+      const encoded = this.#codec.encode(document);
+      if (!types.isUint8Array(encoded)) throw invalidArgument("codec", "encode must return bytes");
+      // A codec may use its buffer again for the next document.
+      bytes = new Uint8Array(encoded);
+      return this.#codec.decode(bytes);
+    });
+    return { ...verdict, bytes };
+  }
+
+  /** What the codec or the schema throws becomes an issue, so that one bad value ends no stream. */
+  async #judge(make: () => unknown): Promise<Verdict<Out>> {
+    try {
+      const { value, issues } = await this.#schema["~standard"].validate(make());
+      if (issues === undefined) return { value: value as Out };
+      return {
+        issues: Array.from(issues, ({ message, path = [] }) => ({
+          message,
+          path: Array.from(path, (step) => (typeof step === "object" ? step.key : step)),
+        })),
+      };
+    } catch (error) {
+      return { issues: [{ message: messageOf(error) }] };
+    }
+  }
+}
+
+/** A property that is undefined counts as missing, because JSON leaves it out. */
+function isSameDocument(one: unknown, other: unknown): boolean {
+  if (isDeepStrictEqual(one, other)) return true;
+  if (!isPlain(one) || !isPlain(other) || Array.isArray(one) !== Array.isArray(other)) return false;
+  return Object.keys({ ...one, ...other }).every((name) => isSameDocument(one[name], other[name]));
+}
+
+/** Tells whether the value is an array, or an object of no class. */
+function isPlain(value: unknown): value is Record<string, unknown> {
+  if (typeof value !== "object" || value === null) return false;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
+}
+
+/**
+ * Copies objects, arrays, dates, maps, sets and bytes. Instances of other classes are shared, because
+ * a copy would lack their private parts. Freezing would not protect a date or a map.
+ */
+export function copyDocument<T>(value: T): T {
+  if (typeof value !== "object" || value === null) return value;
+  if (Array.isArray(value)) return value.map(copyDocument) as T;
+  if (isPlain(value)) {
+    const copy: Record<string, unknown> = { ...value };
+    for (const name of Object.keys(copy)) copy[name] = copyDocument(copy[name]);
+    return copy as T;
+  }
+  if (value instanceof Map) return new Map(copyDocument([...value])) as T;
+  if (value instanceof Set) return new Set(copyDocument([...value])) as T;
+  if (Buffer.isBuffer(value)) return Buffer.from(value) as T;
+  return types.isDate(value) || ArrayBuffer.isView(value) || types.isArrayBuffer(value) ? structuredClone(value) : value;
+}

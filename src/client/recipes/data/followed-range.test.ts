@@ -1,0 +1,65 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { z } from "zod";
+import { Engine } from "../../../index.ts";
+import { createTestCluster } from "../../../testing/test-cluster.ts";
+import { buildSimulator } from "../../../testing/test/canary-bundle.ts";
+import { simulate } from "./test/view-simulation.ts";
+
+test("views equal the store at their revision while members crash, pause and are cut off", async () => {
+  for (const seed of [1, 2, 3]) assert.ok((await simulate(seed)) >= 90);
+});
+
+test("the planted bug is found: a view skips a revision", async (context) => {
+  const edit = {
+    file: "client/recipes/data/followed-range.ts",
+    find: "this.#apply(change);",
+    replace: "if (++this.steps !== 9) this.#apply(change);",
+  };
+  const built = await buildSimulator<typeof simulate>([edit], "client/recipes/data/test/view-simulation.ts");
+  context.after(built.close);
+  await assert.rejects(built.simulate(1), /a view differs from the store/);
+});
+
+test("a view that is cut off keeps its state, and tells how old that is", async (context) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  await cluster.engine("n2").put("a", "1");
+  const view = await cluster.engine("n1").view({ all: true });
+  await cluster.clock.advance(10_000);
+  assert.ok(view.stalenessMs() < 1_100);
+  cluster.partition(["n2", "n3"]);
+  await cluster.engine("n2").put("a", "2");
+  await cluster.clock.advance(30_000);
+  assert.deepEqual([view.get("a")?.text(), view.stalenessMs() > 30_000], ["1", true]);
+  await cluster.settle();
+  await cluster.clock.advance(2_000);
+  assert.deepEqual([view.get("a")?.text(), view.stalenessMs() < 1_100], ["2", true]);
+});
+
+test("a view takes a huge revision in one step, and a reader that is far behind gets a reset", async (context) => {
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  context.after(() => engine.close());
+  const view = await engine.view({ all: true });
+  const changes = view.changes()[Symbol.asyncIterator]();
+  const puts = await Promise.all(Array.from({ length: 10_100 }, (_, at) => engine.put(`k${at}`, "")));
+  await view.at(puts.at(-1)!.revision, { timeoutMs: 60_000 });
+  const reset = await changes.next();
+  assert.ok(reset.done !== true && reset.value.kind === "reset" && reset.value.kvs.length === 10_100);
+  const [step] = await Promise.all([changes.next(), engine.delete({ all: true })]);
+  assert.ok(step.done !== true && step.value.kind === "events");
+  assert.deepEqual([step.value.events.length, view.size], [10_100, 0]);
+});
+
+test("the watch of a collection tells of a gap before it begins again", async (context) => {
+  const cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  context.after(() => cluster.close());
+  const numbers = cluster.engine("n1").collection("numbers", { schema: z.number() });
+  const { revision } = await numbers.put("a", 1);
+  await numbers.delete("a");
+  await cluster.engine("n1").maintenance.compact((await numbers.put("b", 2)).revision);
+  const told: string[] = [];
+  for await (const event of numbers.watch({ fromRevision: revision, onGap: "reset" }))
+    if (told.push(event.kind === "put" ? event.item.id : event.kind) === 2) break;
+  assert.deepEqual(told, ["reset", "b"]);
+});

@@ -1,0 +1,212 @@
+/**
+ * Keeps a copy of a range up to date by a watch. Each revision is applied as a whole and without an
+ * await, so that no reader sees a part of a transaction.
+ *
+ * A watch cannot tell how old the copy is, because a member that is cut off still reports progress.
+ * So a linearizable read asks for the cluster's revision. Once the copy has reached that revision,
+ * it has all writes from before the question.
+ */
+import { asEngineError, EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
+import type { Timer } from "../../../host/clock.ts";
+import { toTargetInterval } from "../../calls/arguments.ts";
+import { checkNumber, checkOptions, checkSignal, checkTimeout, followSignal } from "../../checks.ts";
+import type { CallOptions, KeyValue, Revision, Target } from "../../kv.ts";
+import type { ViewChange } from "../../view.ts";
+import type { Watch, WatchEvent } from "../../watch.ts";
+import { Ending } from "../ending.ts";
+import { closedError } from "../failures.ts";
+import type { Scope } from "../scope.ts";
+import { ChangeReader } from "./change-reader.ts";
+import { freezeKeyValue, SortedCopy } from "./sorted-copy.ts";
+
+/** The pause between two questions for the cluster's revision. */
+const CONFIRM_MS = 1_000;
+/** While somebody waits for a revision, the watch is asked for its progress this often. */
+const PROGRESS_MS = 20;
+/** A view has at most this many loops over changes() and calls of at() together. */
+const READERS_MAX = 100_000;
+const KNOWN: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
+
+/** Is awaited for each key-value before the copy shows it. */
+type Prepare = (kv: KeyValue) => Promise<void>;
+
+export class FollowedRange {
+  copy: SortedCopy = new SortedCopy();
+  revision: Revision = 0;
+  /** Rises whenever the content of the copy changes. */
+  steps = 0;
+  readonly #scope: Scope;
+  readonly #watch: Watch;
+  readonly #firstKey: Uint8Array;
+  readonly #ending = new Ending();
+  readonly #readers = new Set<ChangeReader>();
+  /** The calls of at() that wait, each with its revision. */
+  readonly #waiters = new Map<() => void, Revision>();
+  #confirmedAt = 0;
+  #confirmTimer: Timer | undefined;
+  #progressTimer: Timer | undefined;
+
+  /** Resolves when the copy has every write that was acknowledged before this call. */
+  static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<FollowedRange> {
+    checkCall(options);
+    const followed = new FollowedRange(scope, target);
+    try {
+      scope.own(followed);
+      followed.#follow(prepare).catch((error: unknown) => followed.#end(() => asEngineError(error)));
+      await followed.#confirm(options);
+      return followed;
+    } catch (error) {
+      await followed.close();
+      throw namingLimit(error, options.timeoutMs ?? scope.host.timeoutMs);
+    }
+  }
+
+  private constructor(scope: Scope, target: Target) {
+    const { start } = toTargetInterval(target);
+    this.#scope = scope;
+    this.#firstKey = start.length === 0 ? Uint8Array.of(0) : start;
+    this.#watch = scope.client.watch(target, { initial: true, onGap: "reset" });
+  }
+
+  stalenessMs(): number {
+    return this.#elapsedNow() - this.#confirmedAt;
+  }
+
+  async at(revision: Revision, options: CallOptions = {}): Promise<void> {
+    if (revision === undefined) throw invalidArgument("revision", "it is undefined");
+    checkNumber(revision, "revision", { min: 0 });
+    checkCall(options);
+    if (this.revision >= revision) return;
+    this.#admit();
+    const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
+    const late = `the view did not reach revision ${revision} within ${timeoutMs} ms`;
+    const wait = new Ending();
+    const undos = [
+      wait.endWith(this.#ending),
+      wait.endOnAbort(signal),
+      wait.endAfter(this.#scope.host.clock, timeoutMs, () => new EngineError("TIMEOUT", late, { timeoutMs, waitedFor: "quorum" })),
+    ];
+    const reached = new Promise<void>((resolve) => {
+      this.#waiters.set(resolve, revision);
+      undos.push(() => void this.#waiters.delete(resolve));
+    });
+    if (this.#waiters.size === 1) this.#askProgress();
+    try {
+      await wait.race(reached);
+    } finally {
+      for (const undo of undos) undo();
+    }
+  }
+
+  changes(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
+    const signal = followSignal(options);
+    this.#admit();
+    const reader = new ChangeReader(() => ({ kind: "reset", revision: this.revision, kvs: this.copy.list(), reason: "compacted" }));
+    const { ending } = reader;
+    this.#readers.add(reader);
+    ending.onEnd(() => this.#readers.delete(reader));
+    ending.onEnd(ending.endWith(this.#ending));
+    ending.onEnd(ending.endOnAbort(signal));
+    return reader;
+  }
+
+  close(): Promise<void> {
+    this.#end(() => closedError("the view"));
+    return this.#watch.close();
+  }
+
+  #end(makeReason: () => EngineError): void {
+    this.#ending.end(makeReason);
+    this.#confirmTimer?.cancel();
+    this.#progressTimer?.cancel();
+    this.#scope.forget(this);
+  }
+
+  #admit(): void {
+    if (this.#readers.size + this.#waiters.size < READERS_MAX) return;
+    const details = { limit: "viewReaders", max: READERS_MAX, retryAfterMs: 100 };
+    throw new EngineError("OVERLOADED", `${READERS_MAX} callers wait for this view already`, details);
+  }
+
+  async #follow(prepare: Prepare | undefined): Promise<void> {
+    let events: WatchEvent[] = [];
+    for await (const batch of this.#watch) {
+      if (batch.kind === "progress") {
+        if (this.revision > 0 && batch.revision > this.revision) this.#reach(batch.revision);
+        continue;
+      }
+      if (batch.kind === "events") {
+        for (const event of batch.events) events.push(event);
+        if (batch.more === true) continue;
+      }
+      const change = frozen(batch.kind === "reset" ? batch : { ...batch, events });
+      events = [];
+      if (prepare !== undefined) for (const kv of kvsOf(change)) await prepare(kv);
+      if (!this.#ending.isOver()) this.#apply(change);
+    }
+  }
+
+  #apply(change: ViewChange): void {
+    if (change.kind === "reset") this.copy = new SortedCopy();
+    else for (const event of change.events) if (event.kind === "delete") this.copy.set(event.keyBytes, undefined);
+    // No revision both puts and deletes a key, so the order of the two does not matter.
+    for (const kv of kvsOf(change)) this.copy.set(kv.keyBytes, kv);
+    this.steps++;
+    this.#reach(change.revision);
+    for (const reader of this.#readers) reader.add(change);
+  }
+
+  #reach(revision: Revision): void {
+    this.revision = revision;
+    for (const [resolve, wanted] of this.#waiters) if (wanted <= revision) resolve();
+  }
+
+  /** A revision that changes only other keys brings no event. Only progress tells that it is past. */
+  #askProgress(): void {
+    this.#progressTimer?.cancel();
+    if (this.#waiters.size === 0 || this.#ending.isOver()) return;
+    this.#watch.requestProgress().catch(() => {}); // The loop over the watch gets its errors.
+    this.#progressTimer = this.#scope.host.clock.setTimer(PROGRESS_MS, () => this.#askProgress());
+  }
+
+  async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions): Promise<void> {
+    const askedAt = this.#elapsedNow();
+    try {
+      // This transaction is linearizable whatever the client's default is, and returns no value.
+      const { revision } = await this.#scope.client.txn({ compare: [{ key: this.#firstKey, version: 0 }] }, { signal, timeoutMs });
+      await this.at(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - askedAt)) });
+      this.#confirmedAt = askedAt;
+    } finally {
+      this.#confirmLater();
+    }
+  }
+
+  #confirmLater(): void {
+    if (this.#ending.isOver()) return;
+    // A question that fails shows in stalenessMs().
+    this.#confirmTimer = this.#scope.host.clock.setTimer(CONFIRM_MS, () => void this.#confirm({}).catch(() => {}));
+    this.#confirmTimer.unref?.();
+  }
+
+  #elapsedNow(): number {
+    const { clock } = this.#scope.host;
+    return clock.elapsedNow?.() ?? clock.now();
+  }
+}
+
+function checkCall(options: CallOptions): void {
+  checkOptions(options, KNOWN, "options");
+  checkSignal(options.signal);
+  checkTimeout(options.timeoutMs);
+}
+
+/** All readers share a change, and the copy shares its key-values. */
+function frozen(change: ViewChange): ViewChange {
+  if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
+  const events = change.events.map((event) => Object.freeze(event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
+  return Object.freeze({ ...change, events: Object.freeze(events) });
+}
+
+function kvsOf(change: ViewChange): readonly KeyValue[] {
+  return change.kind === "reset" ? change.kvs : change.events.flatMap((event) => (event.kind === "put" ? event.kv : []));
+}

@@ -1,0 +1,115 @@
+/** Puts a prefix before the keys of calls, and takes it off the keys of answers. */
+import { prefixEnd } from "../../../core/bytes.ts";
+import { invalidArgument } from "../../../errors.ts";
+import { toBytes, toInterval, toKey } from "../../calls/arguments.ts";
+import { describeValue, isKey } from "../../checks.ts";
+import { createKeyMeta, createKeyValueOf, createDeletion } from "../../decoded-kv.ts";
+import type { DeleteResult, Key, KeyMeta, KeyRange, KeyValue, PutResult, RangeResult, Target } from "../../kv.ts";
+import type { Op, Txn, TxnResult } from "../../transaction.ts";
+import type { WatchBatch, WatchEvent } from "../../watch.ts";
+
+const NOTHING = new Uint8Array(0);
+/** No client accepts a transaction that is this deep. The bound stops one that contains itself. */
+const DEPTH_MAX = 64;
+
+export class KeyPrefix {
+  readonly #bytes: Uint8Array;
+
+  /** Throws INVALID_ARGUMENT unless the prefix is text that is not empty. */
+  constructor(prefix: string) {
+    this.#bytes = new Uint8Array(toBytes(checkText(prefix, "prefix"), "prefix"));
+  }
+
+  key(key: Key): Uint8Array {
+    return Buffer.concat([this.#bytes, toKey(key)]);
+  }
+
+  range(range: KeyRange): KeyRange {
+    const { start, end } = toInterval(range);
+    return {
+      // The key that is only the prefix stays outside, because it would be empty inside.
+      start: Buffer.concat([this.#bytes, start.length === 0 ? Uint8Array.of(0) : start]),
+      // UTF-8 never has the byte 0xff, so the prefix has an end.
+      end: end === undefined ? prefixEnd(this.#bytes)! : Buffer.concat([this.#bytes, end]),
+    };
+  }
+
+  target(target: Target): Target {
+    return isKey(target) ? this.key(target) : this.range(target);
+  }
+
+  /** Returns a copy with whole keys. What has a wrong shape stays as it is, and the client refuses it. */
+  txn(txn: Txn, depth = 1): Txn {
+    if (depth > DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deep");
+    if (typeof txn !== "object" || txn === null) return txn;
+    const map = (list: unknown): unknown => (Array.isArray(list) ? list.map((part) => this.#part(part, depth)) : list);
+    return { ...txn, compare: map(txn.compare), success: map(txn.success), failure: map(txn.failure) } as Txn;
+  }
+
+  /** Does the same for a comparison or an operation. */
+  #part(given: unknown, depth: number): unknown {
+    if (typeof given !== "object" || given === null) return given;
+    const part: Record<string, unknown> = { ...given };
+    for (const field of ["key", "get", "put", "increment"]) if (field in part) part[field] = this.key(part[field] as Key);
+    if ("range" in part) part["range"] = this.range(part["range"] as KeyRange);
+    if ("delete" in part) part["delete"] = this.target(part["delete"] as Target);
+    if ("txn" in part) part["txn"] = this.txn(part["txn"] as Txn, depth + 1);
+    return part;
+  }
+
+  covers(key: Uint8Array): boolean {
+    return key.length > this.#bytes.length && this.#bytes.every((byte, at) => key[at] === byte);
+  }
+
+  strip(key: Uint8Array): Uint8Array<ArrayBuffer> {
+    return new Uint8Array(key.subarray(this.#bytes.length));
+  }
+
+  kv<T extends KeyMeta | undefined>(kv: T): T {
+    if (kv === undefined) return kv;
+    const key = this.strip(kv.keyBytes);
+    return ("value" in kv ? createKeyValueOf(key, kv as KeyMeta as KeyValue) : createKeyMeta({ ...kv, key, value: NOTHING })) as T;
+  }
+
+  putResult(result: PutResult): PutResult {
+    return { ...result, prevKv: this.kv(result.prevKv) };
+  }
+
+  deleteResult(result: DeleteResult): DeleteResult {
+    return { ...result, prevKvs: result.prevKvs.map((kv) => this.kv(kv)) };
+  }
+
+  rangeResult(result: RangeResult): RangeResult {
+    return { ...result, kvs: result.kvs.map((kv) => this.kv(kv)) };
+  }
+
+  txnResult(txn: Txn, result: TxnResult): TxnResult {
+    const ops = (result.succeeded ? txn.success : txn.failure) ?? [];
+    return { ...result, results: ops.map((op, at) => this.#opResult(op, result.results[at])) } as TxnResult;
+  }
+
+  #opResult(op: Op, result: unknown): unknown {
+    if ("get" in op) return this.kv(result as KeyValue | undefined);
+    if ("put" in op) return this.putResult(result as PutResult);
+    if ("delete" in op) return this.deleteResult(result as DeleteResult);
+    if ("range" in op) return this.rangeResult(result as RangeResult);
+    return "txn" in op ? this.txnResult(op.txn, result as TxnResult) : result;
+  }
+
+  batch(batch: WatchBatch): WatchBatch {
+    if (batch.kind === "reset") return { ...batch, kvs: batch.kvs.map((kv) => this.kv(kv)) };
+    return batch.kind === "events" ? { ...batch, events: batch.events.map((event) => this.#event(event)) } : batch;
+  }
+
+  #event(event: WatchEvent): WatchEvent {
+    const prevKv = this.kv(event.prevKv);
+    if (event.kind === "put") return { ...event, kv: this.kv(event.kv), prevKv };
+    return createDeletion(this.strip(event.keyBytes), event.cause, prevKv);
+  }
+}
+
+/** Returns the text. Throws INVALID_ARGUMENT if it is empty, or no text. */
+export function checkText(text: string, argument: string): string {
+  if (typeof text === "string" && text !== "") return text;
+  throw invalidArgument(argument, `it must be text that is not empty, not ${describeValue(text)}`);
+}

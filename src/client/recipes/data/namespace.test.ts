@@ -1,0 +1,32 @@
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { Engine } from "../../../index.ts";
+import { createTestCluster } from "../../../testing/test-cluster.ts";
+import { clientSuite } from "../../test/client-suite.ts";
+import { maintenanceSuite } from "../../test/maintenance-suite.ts";
+
+describe("a namespace keeps the promises of every client, and writes nothing outside of its prefix", () => {
+  for (const { name, run } of clientSuite.filter((each) => !maintenanceSuite.includes(each))) {
+    test(name, async (context) => {
+      const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+      context.after(() => engine.close());
+      // Some cases compact history to see what other calls do then.
+      await run(Object.assign(engine.namespace("n/"), { maintenance: engine.maintenance }));
+      assert.equal((await engine.count({ start: "", end: "n/\0" })) + (await engine.count({ start: "n0" })), 0);
+    });
+  }
+});
+
+test("a namespace renews no lease after its end, and ends with its parent", async (context) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const engine = cluster.engine("n1");
+  const closed = engine.namespace("a/");
+  const leases = [await closed.lease({ ttlMs: 3_000 }), await engine.lease({ ttlMs: 3_000 })];
+  await closed.close();
+  await cluster.clock.advance(4_000);
+  assert.deepEqual(await engine.leases.list(), [leases[1]!.id]);
+  await engine.namespace("b/").lock("l");
+  await engine.close();
+  assert.equal(await cluster.engine("n2").count({ prefix: "b/" }), 0);
+});

@@ -1,0 +1,131 @@
+/**
+ * The key-values of a view. A map finds single keys. The sorted list is made only when somebody asks
+ * for it. Each loop gets its own list, so it stays at one revision, even across an await.
+ */
+import { inspect, type InspectOptionsStylized } from "node:util";
+import { mapKey, type KeyInterval } from "../../../core/bytes.ts";
+import { decodeText } from "../../../host/text.ts";
+import { toBytes } from "../../calls/arguments.ts";
+import { createKeyValueOf, shownKeyValue } from "../../decoded-kv.ts";
+import type { Bytes, Key, KeyValue } from "../../kv.ts";
+
+interface Slot {
+  readonly kv: KeyValue;
+  /** Has one character for each byte of the key, so that it sorts as the bytes do. */
+  readonly order: string;
+  isLive: boolean;
+}
+
+export class SortedCopy {
+  readonly #slots = new Map<string, Slot>();
+  #sorted: readonly Slot[] = [];
+  /** The live slots that `#sorted` lacks. */
+  readonly #added = new Set<Slot>();
+  #isSorted = true;
+
+  get size(): number {
+    return this.#slots.size;
+  }
+
+  get(key: Key): KeyValue | undefined {
+    return this.#slots.get(typeof key === "string" ? key : nameOf(toBytes(key, "key")))?.kv;
+  }
+
+  /** Puts a key-value, or deletes the key if `kv` is undefined. */
+  set(key: Uint8Array, kv: KeyValue | undefined): void {
+    const name = nameOf(key);
+    const before = this.#slots.get(name);
+    this.#isSorted = false;
+    if (before !== undefined) {
+      before.isLive = false;
+      this.#added.delete(before);
+    }
+    if (kv === undefined) return void this.#slots.delete(name);
+    const slot = { kv, order: before?.order ?? mapKey(key), isLive: true };
+    this.#slots.set(name, slot);
+    this.#added.add(slot);
+  }
+
+  /** The first call after a change takes time in proportion to the size of the whole copy. */
+  list(interval?: KeyInterval): KeyValue[] {
+    if (!this.#isSorted) {
+      // The sort finds that the old part is in order, and only merges the new slots into it.
+      const slots = [...this.#sorted.filter(({ isLive }) => isLive), ...this.#added];
+      this.#sorted = slots.sort((one, other) => (one.order < other.order ? -1 : 1));
+      this.#added.clear();
+      this.#isSorted = true;
+    }
+    const from = interval === undefined ? 0 : this.#countBelow(interval.start);
+    const to = interval?.end === undefined ? this.size : this.#countBelow(interval.end);
+    return this.#sorted.slice(from, to).map(({ kv }) => kv);
+  }
+
+  #countBelow(key: Uint8Array): number {
+    const order = mapKey(key);
+    let low = 0;
+    let high = this.#sorted.length;
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if (this.#sorted[middle]!.order < order) low = middle + 1;
+      else high = middle;
+    }
+    return low;
+  }
+}
+
+/** Returns the text of a key. Other bytes get a lone surrogate in front, which no valid text has. */
+function nameOf(key: Uint8Array): string {
+  return decodeText(key) ?? `\ud800${mapKey(key)}`;
+}
+
+/** Returns a key-value that readers can share, because none can change it. It takes over `kv`. */
+export function freezeKeyValue(kv: KeyValue): KeyValue {
+  return new FrozenKeyValue(kv);
+}
+
+class FrozenKeyValue implements KeyValue {
+  readonly createRevision: number;
+  readonly modRevision: number;
+  readonly version: number;
+  readonly lease: string | undefined;
+  readonly #kv: KeyValue;
+
+  constructor(kv: KeyValue) {
+    this.createRevision = kv.createRevision;
+    this.modRevision = kv.modRevision;
+    this.version = kv.version;
+    this.lease = kv.lease;
+    // The original would keep the whole message in memory with which it came.
+    const { keyBytes } = kv;
+    this.#kv = createKeyValueOf(decodeText(keyBytes) ?? keyBytes, kv);
+    Object.freeze(this);
+  }
+
+  get key(): string {
+    return this.#kv.key;
+  }
+
+  get keyBytes(): Bytes {
+    return this.#kv.keyBytes;
+  }
+
+  get value(): Bytes {
+    return new Uint8Array(this.#kv.value);
+  }
+
+  text(): string {
+    return this.#kv.text();
+  }
+
+  json(): unknown {
+    return this.#kv.json();
+  }
+
+  toJSON(): Record<string, unknown> {
+    return shownKeyValue({ ...this, key: this.keyBytes, value: this.#kv.value });
+  }
+
+  [inspect.custom](_depth: number, options: InspectOptionsStylized): string {
+    return inspect(this.#kv, options);
+  }
+}

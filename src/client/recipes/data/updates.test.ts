@@ -1,0 +1,36 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createTestCluster } from "../../../testing/test-cluster.ts";
+import type { KeyValue } from "../../kv.ts";
+
+const addOne = (kv: KeyValue | undefined): string => String(Number(kv?.text() ?? 0) + 1);
+
+test("a queue of updates that takes longer than the default timeout fails nobody while it moves", async (context) => {
+  const cluster = await createTestCluster({ seed: 1, nodes: 1 });
+  context.after(() => cluster.close());
+  cluster.disk("n1", "slow");
+  const begun = cluster.clock.now().getTime();
+  await Promise.all(Array.from({ length: 100 }, () => cluster.engine("n1").update("n", addOne)));
+  assert.ok(cluster.clock.now().getTime() - begun > 5_000);
+  assert.equal((await cluster.engine("n1").get("n"))?.text(), "100");
+});
+
+test("updates of one key on all members lose nothing", async (context) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  await Promise.all(Array.from({ length: 150 }, (_, at) => cluster.engines[at % 3]!.update("n", addOne)));
+  assert.equal((await cluster.engine("n1").get("n"))?.text(), "150");
+});
+
+test("an update in a queue sees every write that was acknowledged before its call", async (context) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const leader = await cluster.leader();
+  const late = cluster.engines.find((engine) => engine !== leader)!;
+  cluster.link(leader.name, late.name, { delayMs: 200 });
+  const first = late.update("k", () => "first");
+  while (!(await leader.compareAndSwap("k", "first", "second"))) await cluster.clock.sleep(10);
+  let seen: string | undefined;
+  await Promise.all([first, late.update("k", (kv) => void (seen = kv?.text()))]);
+  assert.equal(seen, "second");
+});

@@ -1,0 +1,189 @@
+/**
+ * Reads a key, changes it, and writes it if nobody else has. Updates of one key take turns within a
+ * client. If n of them raced, one would win each round, and they would need about n * n / 2 tries.
+ * Each hands what it wrote to the next, so that an update in a queue costs one write and no read.
+ */
+import { mapKey } from "../../../core/bytes.ts";
+import { EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
+import type { Timer } from "../../../host/clock.ts";
+import { leaseIdOf, toBytes, toKey } from "../../calls/arguments.ts";
+import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../../checks.ts";
+import type { Recipes } from "../../client.ts";
+import { createKeyValueOf } from "../../decoded-kv.ts";
+import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from "../../kv.ts";
+import { Ending } from "../ending.ts";
+import type { Scope } from "../scope.ts";
+
+/** At most this many updates of one client are under way, for all keys together. */
+const UPDATES_MAX = 100_000;
+const KNOWN: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
+
+type Change = Parameters<Recipes["update"]>[1];
+
+interface KeyQueue {
+  /** Each function gives an update its turn. The first update has it. */
+  readonly turns: Set<() => void>;
+  /** How many updates have entered so far. */
+  entered: number;
+  /** When the last update has succeeded. */
+  movedAt: number;
+  /**
+   * What the last update wrote, and how many had entered when it sent that. One that came later must
+   * read the key, or it could decide on a value that was replaced before its call.
+   */
+  written: { readonly kv: KeyValue; readonly entered: number } | undefined;
+}
+
+/** Each client has one. A namespace uses that of its parent. */
+export class Updates {
+  readonly #scope: Scope;
+  readonly #queues = new Map<string, KeyQueue>();
+  #count = 0;
+
+  constructor(scope: Scope) {
+    this.#scope = scope;
+  }
+
+  async update(key: Key, change: Change, options: PutOptions = {}): Promise<PutResult | undefined> {
+    if (typeof change !== "function") throw invalidArgument("change", `it must be a function, not ${describeValue(change)}`);
+    const checked = checkUpdate(options);
+    if (this.#count >= UPDATES_MAX) {
+      const details = { limit: "updates", max: UPDATES_MAX, retryAfterMs: 100 };
+      throw new EngineError("OVERLOADED", `${UPDATES_MAX} updates are waiting already`, details);
+    }
+    // The key is copied, because the caller may change its bytes while this call waits.
+    const keyBytes = new Uint8Array(toKey(key));
+    const name = mapKey(keyBytes);
+    const queue = this.#queues.get(name) ?? { turns: new Set(), entered: 0, movedAt: 0, written: undefined };
+    this.#queues.set(name, queue);
+    this.#count++;
+    try {
+      return await new QueuedUpdate(this.#scope, queue, checked).run(keyBytes, change);
+    } finally {
+      this.#count--;
+      if (this.#queues.get(name)?.turns.size === 0) this.#queues.delete(name);
+    }
+  }
+}
+
+type CheckedUpdate = PutOptions & { readonly lease: LeaseId | undefined };
+
+function checkUpdate(options: PutOptions): CheckedUpdate {
+  checkOptions(options, KNOWN, "options");
+  const { signal, timeoutMs, ttlMs, ignoreLease, prevKv } = options;
+  checkSignal(signal);
+  checkTimeout(timeoutMs);
+  checkFlag(ignoreLease, "ignoreLease");
+  checkFlag(prevKv, "prevKv");
+  return { signal, timeoutMs, ttlMs, ignoreLease, prevKv, lease: leaseIdOf(options.lease) };
+}
+
+class QueuedUpdate {
+  readonly #scope: Scope;
+  readonly #queue: KeyQueue;
+  readonly #options: CheckedUpdate;
+  readonly #timeoutMs: number;
+  readonly #calledAt: number;
+  readonly #place: number;
+  /** Ends the waiting for the turn and for the caller's function. Calls end by their own options. */
+  readonly #ending = new Ending();
+  #timer: Timer | undefined;
+
+  constructor(scope: Scope, queue: KeyQueue, options: CheckedUpdate) {
+    this.#scope = scope;
+    this.#queue = queue;
+    this.#options = options;
+    this.#timeoutMs = options.timeoutMs ?? scope.host.timeoutMs;
+    this.#calledAt = scope.host.clock.now();
+    this.#place = queue.entered++;
+  }
+
+  async run(key: Uint8Array, change: Change): Promise<PutResult | undefined> {
+    const { turns } = this.#queue;
+    let giveTurn!: () => void;
+    const turn = new Promise<void>((resolve) => (giveTurn = resolve));
+    const undo = this.#ending.endOnAbort(this.#options.signal);
+    turns.add(giveTurn);
+    this.#watchTime();
+    try {
+      if (turns.size > 1) await this.#ending.race(turn);
+      const result = await this.#tryUntilWritten(key, change);
+      this.#queue.movedAt = this.#scope.host.clock.now();
+      return result;
+    } finally {
+      undo();
+      this.#timer?.cancel();
+      turns.delete(giveTurn);
+      turns.values().next().value?.();
+    }
+  }
+
+  async #tryUntilWritten(key: Uint8Array, change: Change): Promise<PutResult | undefined> {
+    const { client } = this.#scope;
+    const { lease, ttlMs, prevKv } = this.#options;
+    let current = await this.#read(key);
+    for (;;) {
+      const wanted = await this.#ending.race(Promise.resolve(change(current)));
+      if (wanted === undefined) return undefined;
+      const value = new Uint8Array(toBytes(wanted, "value"));
+      // A key that does not exist has no lease to stay on.
+      const ignoreLease = this.#options.ignoreLease === true && current !== undefined;
+      const compare = [{ key, modRevision: current?.modRevision ?? 0 }];
+      const success = [{ put: key, value, lease, ttlMs, ignoreLease, prevKv }] as const;
+      const { entered } = this.#queue;
+      const result = await this.#call((options) => client.txn({ compare, success, failure: [{ get: key }] }, options));
+      if (result.succeeded) {
+        const parts = { ...placeAfter(current, result.revision), value, lease: ignoreLease ? current?.lease : lease };
+        // Only the members know the id of the lease that a time to live has made.
+        if (ttlMs === undefined) this.#queue.written = { kv: createKeyValueOf(key, parts), entered };
+        return result.results[0];
+      }
+      [current] = result.results;
+    }
+  }
+
+  async #read(key: Uint8Array): Promise<KeyValue | undefined> {
+    const { written } = this.#queue;
+    this.#queue.written = undefined;
+    if (written !== undefined && this.#place < written.entered) return written.kv;
+    // A transaction is linearizable, whatever the client's default for reads is.
+    const { results } = await this.#call((options) => this.#scope.client.txn({ success: [{ get: key }] }, options));
+    return results[0];
+  }
+
+  /** Makes a call with the time that is left. */
+  async #call<T>(call: (options: CallOptions) => Promise<T>): Promise<T> {
+    // Calls share a batch only if their timeouts are equal, so the fraction is rounded.
+    const timeoutMs = Math.ceil(this.#leftMs());
+    if (timeoutMs <= 0) throw this.#timedOut();
+    try {
+      return await call({ signal: this.#options.signal, timeoutMs });
+    } catch (error) {
+      throw namingLimit(error, this.#timeoutMs);
+    }
+  }
+
+  /** The default time begins again whenever the queue moves, so a long queue alone fails nobody. */
+  #leftMs(): number {
+    const from = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.movedAt) : this.#calledAt;
+    return this.#timeoutMs - (this.#scope.host.clock.now() - from);
+  }
+
+  #watchTime(): void {
+    const leftMs = Math.ceil(this.#leftMs());
+    if (leftMs <= 0) this.#ending.end(() => this.#timedOut());
+    else if (Number.isFinite(leftMs)) this.#timer = this.#scope.host.clock.setTimer(leftMs, () => this.#watchTime());
+  }
+
+  #timedOut(): EngineError {
+    const details = { timeoutMs: this.#timeoutMs, waitedFor: "queue" } as const;
+    return new EngineError("TIMEOUT", `the key was not updated within ${this.#timeoutMs} ms: nothing was changed`, details);
+  }
+}
+
+type Place = Pick<KeyValue, "createRevision" | "modRevision" | "version">;
+
+/** Returns the place in history that a key has after a put at this revision. */
+export function placeAfter(before: Place | undefined, modRevision: number): Place {
+  return { createRevision: before?.createRevision ?? modRevision, modRevision, version: (before?.version ?? 0) + 1 };
+}

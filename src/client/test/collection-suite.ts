@@ -1,0 +1,103 @@
+/** What every client promises about collections, with three real libraries of schemas. */
+import assert from "node:assert/strict";
+import type { ClientCase } from "./client-suite.ts";
+import { code } from "./failing.ts";
+import { type } from "arktype";
+import * as v from "valibot";
+import { z } from "zod";
+import { deserialize, serialize } from "node:v8";
+import { EngineError } from "../../errors.ts";
+import type { Client } from "../client.ts";
+import type { DocumentSchema } from "../collection.ts";
+
+const SCHEMAS: Readonly<Record<string, DocumentSchema<{ age: number }>>> = {
+  zod: z.object({ age: z.number() }),
+  valibot: v.object({ age: v.number() }),
+  arktype: type({ age: "number" }),
+};
+
+async function first<T>(count: number, stream: AsyncIterable<T>): Promise<T[]> {
+  const all: T[] = [];
+  for await (const each of stream) if (all.push(each) === count) break;
+  return all;
+}
+
+const wrongAge = (error: unknown): boolean =>
+  EngineError.is(error, "INVALID_VALUE") && JSON.stringify(error.details.issues[0]?.path) === '["age"]';
+
+async function useDocuments(client: Client, name: string, schema: DocumentSchema<{ age: number }>): Promise<void> {
+  const users = client.collection(name, { schema });
+  assert.deepEqual([await users.create("ann", { age: 1 }), await users.create("ann", { age: 9 })], [true, false]);
+  const watch = users.watch({ initial: true });
+  await watch.ready();
+  const view = await users.view();
+  const changes = view.changes();
+  const older = await users.update("ann", (ann) => ({ age: ann!.age + 1 }));
+  assert.deepEqual([older?.value, older], [{ age: 2 }, await users.get("ann")]);
+  assert.deepEqual(await users.update("ann", () => undefined), older);
+  await users.put("bob", { age: 3 });
+  assert.deepEqual(await first(9, users.list()), [older, await users.get("bob")]);
+  assert.deepEqual(await first(9, users.list({ startId: "b" })), [await users.get("bob")]);
+
+  const bad = { age: "old" } as never;
+  for (const method of ["put", "create", "putOp"] as const) await assert.rejects(users[method]("cy", bad), wrongAge);
+  await assert.rejects(
+    users.update("ann", () => bad),
+    wrongAge,
+  );
+  await client.put(users.key("bob"), JSON.stringify(bad));
+  await assert.rejects(users.get("bob"), wrongAge);
+  await assert.rejects(first(9, users.list()), wrongAge);
+  await client.put(users.key("bob"), "no JSON");
+
+  const { revision } = await client.txn({
+    compare: [{ key: users.key("ann"), modRevision: older!.modRevision }],
+    success: [users.deleteOp("ann"), await users.putOp("cy", { age: 4 })],
+  });
+  await view.at(revision);
+  assert.deepEqual([[...view], view.size, view.get("bob")], [[await users.get("cy")], 1, undefined]);
+  const events = await first(7, watch);
+  assert.equal(events.map(({ kind }) => kind).join(" "), "put put put invalid invalid delete put");
+  assert.deepEqual(await first(6, changes), events.slice(1));
+  assert.deepEqual([await users.delete("cy"), await users.delete("cy")], [true, false]);
+  await view.close();
+}
+
+export const collectionSuite: readonly ClientCase[] = [
+  ...Object.entries(SCHEMAS).map(([library, schema]) => ({
+    name: `a collection checks what it writes, reads, watches and views with ${library}`,
+    run: (client: Client) => useDocuments(client, library, schema),
+  })),
+  {
+    name: "a collection fixes defaults once, transforms once, and refuses what could not be read back",
+    run: async (client) => {
+      let serials = 0;
+      const schema = z.object({ serial: z.number().default(() => ++serials), note: z.string().optional() });
+      await client.collection("orders", { schema }).put("a", { note: undefined, secret: "x" } as { note: undefined });
+      assert.equal((await client.get("orders/a"))?.text(), '{"serial":1}');
+      const doubled = client.collection("doubled", { schema: z.number().transform((n) => Promise.resolve(2 * n)) });
+      await doubled.put("a", 2);
+      assert.equal((await doubled.get("a"))?.value, 4);
+      await assert.rejects(client.collection("dates", { schema: z.date() }).put("a", new Date(0)), code("INVALID_VALUE"));
+      await assert.rejects(doubled.get(""), code("INVALID_ARGUMENT"));
+      assert.throws(() => client.collection("none", { schema: {} as never }), code("INVALID_ARGUMENT"));
+    },
+  },
+  {
+    name: "nothing that the view of a collection hands out can alter it",
+    run: async (client) => {
+      const schema = z.object({ days: z.array(z.date()), tags: z.set(z.string()) });
+      const plans = client.collection("plans", { schema, prefix: "plan:", codec: { encode: serialize, decode: deserialize } });
+      const plan = { days: [new Date(0)], tags: new Set(["x"]) };
+      await plans.put("a", plan);
+      assert.equal(await client.count({ prefix: "plan:" }), 1);
+      const view = await plans.view();
+      for (const { value } of [view.get("a")!, ...view]) {
+        value.days.pop()!.setTime(5);
+        value.tags.clear();
+      }
+      assert.deepEqual(view.get("a")?.value, plan);
+      await view.close();
+    },
+  },
+];

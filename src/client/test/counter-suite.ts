@@ -1,0 +1,77 @@
+/** What every client promises about counters and times to live in transactions. Etcd has neither. */
+import assert from "node:assert/strict";
+import type { ClientCase } from "./client-suite.ts";
+import { code } from "./failing.ts";
+
+export const counterSuite: readonly ClientCase[] = [
+  {
+    name: "500 increments of one key at once each get a number of their own",
+    run: async (client) => {
+      const numbers = await Promise.all(Array.from({ length: 500 }, () => client.increment("count/busy")));
+      assert.equal(new Set(numbers).size, 500);
+      assert.equal(await client.increment("count/busy", -507), -7);
+      assert.equal((await client.get("count/busy"))?.text(), "-7");
+    },
+  },
+  {
+    name: "an increment keeps the lease of its key, and its time to live counts from the creation",
+    run: async (client) => {
+      const lease = await client.lease({ ttlMs: 60_000 });
+      await client.increment("count/leased", 1, { lease });
+      await client.increment("count/leased", 1, { ttlMs: 1 });
+      await client.txn({ success: [{ increment: "count/leased" }] });
+      assert.equal((await client.get("count/leased"))?.lease, lease.id);
+      await lease.close();
+      await assert.rejects(client.increment("count/leased", 1, { lease }), code("NOT_FOUND"));
+
+      const hit = (): Promise<number> => client.increment("count/window", 1, { ttlMs: 100 });
+      await hit();
+      for (let hits = 0; (await hit()) > 1; hits++) assert.ok(hits < 20_000, "a busy counter begins again");
+    },
+  },
+  {
+    name: "an increment of something that is no counter changes nothing, also in a transaction",
+    run: async (client) => {
+      for (const value of ["", "-", "1.5", " 1", "1e3", "x", String(Number.MAX_SAFE_INTEGER)]) {
+        await client.put("count/bad", value);
+        await assert.rejects(client.increment("count/bad"), { code: "INVALID_VALUE", mayHaveApplied: false });
+        const success = [{ put: "count/beside", value }, { increment: "count/bad" }];
+        await assert.rejects(client.txn({ success }), code("INVALID_VALUE"));
+        assert.equal((await client.get("count/bad"))?.text(), value);
+      }
+      assert.equal(await client.get("count/beside"), undefined);
+      for (const by of [0.5, Number.NaN, 2 ** 53, "1", null] as number[]) {
+        await assert.rejects(client.increment("count/by", by), code("INVALID_ARGUMENT"));
+        await assert.rejects(client.txn({ success: [{ increment: "count/by", by }] }), code("INVALID_ARGUMENT"));
+      }
+      await assert.rejects(client.txn({ success: [{ increment: "count/by" }, { delete: "count/by" }] }), code("INVALID_ARGUMENT"));
+    },
+  },
+  {
+    name: "a transaction increments several counters at one revision, and reads what it has counted",
+    run: async (client) => {
+      const result = await client.txn({ success: [{ increment: "count/a", by: -3 }, { increment: "count/b" }, { get: "count/a" }] });
+      assert.ok(result.succeeded);
+      const [a, b, read] = result.results;
+      assert.deepEqual([a + b, read?.text(), read?.modRevision], [-2, "-3", result.revision]);
+    },
+  },
+  {
+    name: "each put of a transaction has its own time to live, in either branch and in inner transactions",
+    run: async (client) => {
+      const { revision } = await client.txn({
+        compare: [{ key: "ttls/none", exists: true }],
+        success: [{ put: "ttls/never", value: "", ttlMs: 1 }],
+        failure: [
+          { put: "ttls/long", value: "", ttlMs: 60_000 },
+          { txn: { success: [{ put: "ttls/short", value: "", ttlMs: 20 }] } },
+          { increment: "ttls/counter", ttlMs: 90_000 },
+        ],
+      });
+      for await (const batch of client.watch("ttls/short", { fromRevision: revision + 1 })) if (batch.kind === "events") break;
+      const { kvs } = await client.range({ prefix: "ttls/" });
+      const ttls = await Promise.all(kvs.map(async ({ lease }) => (await client.leases.get(lease!))?.ttlMs));
+      assert.deepEqual(ttls, [90_000, 60_000]);
+    },
+  },
+];

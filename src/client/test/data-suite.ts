@@ -1,0 +1,69 @@
+/** The promises about data that hold with every server, also with etcd. */
+import assert from "node:assert/strict";
+import type { ClientCase } from "./client-suite.ts";
+import { code } from "./failing.ts";
+import { collectionSuite } from "./collection-suite.ts";
+import { namespaceSuite } from "./namespace-suite.ts";
+import { viewSuite } from "./view-suite.ts";
+
+export const dataSuite: readonly ClientCase[] = [
+  ...viewSuite,
+  ...collectionSuite,
+  ...namespaceSuite,
+  {
+    name: "500 updates of one key at once call their functions 500 times, and none is rejected",
+    run: async (client) => {
+      const versions: number[] = [];
+      const update = (_: unknown, at: number): Promise<unknown> =>
+        (at % 2 === 0 ? client : client.namespace("queue/")).update(at % 2 === 0 ? "queue/n" : "n", (kv) => {
+          versions.push(kv?.version ?? 0);
+          return String(Number(kv?.text() ?? 0) + 1);
+        });
+      await Promise.all(Array.from({ length: 500 }, update));
+      assert.deepEqual(versions, [...Array.from({ length: 500 }).keys()]);
+      assert.equal((await client.get("queue/n"))?.text(), "500");
+    },
+  },
+  {
+    name: "an update that hangs, throws or gives up does not hold up the next one",
+    run: async (client) => {
+      const stop = new AbortController();
+      const hangs = client.update("queue/stuck", () => new Promise(() => {}), { signal: stop.signal });
+      const impatient = client.update("queue/stuck", () => "never", { timeoutMs: 30 });
+      const throws = client.update("queue/stuck", () => Promise.reject(new Error("mine")));
+      const seen: unknown[] = [];
+      const last = client.update("queue/stuck", async (kv) => {
+        if (seen.push(kv?.text()) === 1) await client.put("queue/stuck", "between");
+        return "last";
+      });
+      await assert.rejects(impatient, { code: "TIMEOUT", mayHaveApplied: false, isRetryable: true });
+      stop.abort();
+      await Promise.all([assert.rejects(hangs, code("ABORTED")), assert.rejects(throws, /mine/), last]);
+      assert.deepEqual(seen, [undefined, "between"]);
+    },
+  },
+  {
+    name: "the stack of an error names the function that awaits the call",
+    run: async (client) => {
+      const lease = "dead";
+      const revision = 2 ** 50;
+      const { signal } = new AbortController();
+      const calls = [
+        () => client.put("", ""),
+        () => client.put("stack/a", "", { lease }),
+        () => client.put("stack/a", "", { lease, signal }),
+        () => client.txn({ success: [{ put: "stack/a", value: "", lease }] }),
+        () => client.update("stack/a", () => "", { lease }),
+        () => client.update("stack/a", () => new Promise(() => {}), { timeoutMs: 20 }),
+        () => client.get("stack/a", { revision }),
+        () => client.range({ all: true }, { revision, signal }),
+        () => client.scan({ all: true }, { revision })[Symbol.asyncIterator]().next(),
+        () => client.leases.revoke(lease),
+      ];
+      async function placeOrder(call: () => Promise<unknown>): Promise<void> {
+        await call();
+      }
+      for (const call of calls) await assert.rejects(placeOrder(call), { stack: /placeOrder/ }, String(call));
+    },
+  },
+];

@@ -1,0 +1,70 @@
+/** What every client promises about views. */
+import assert from "node:assert/strict";
+import type { ClientCase } from "./client-suite.ts";
+import { code } from "./failing.ts";
+import type { KeyValue } from "../kv.ts";
+
+const texts = (kvs: Iterable<KeyValue>): string[] => Array.from(kvs, (kv) => kv.text());
+
+export const viewSuite: readonly ClientCase[] = [
+  {
+    name: "a view begins with all earlier writes, is sorted by bytes, and shows one's own writes after at()",
+    run: async (client) => {
+      // As UTF-16, the third key would come before the second.
+      const keys = ["view/a", "view/\uffff", "view/\u{10000}", Buffer.from("view/\xff", "latin1")];
+      for (const at of [2, 0, 3, 1]) await client.put(keys[at]!, String(at));
+      const view = await client.view({ prefix: "view/" });
+      assert.deepEqual(texts(view), ["0", "1", "2", "3"]);
+      assert.deepEqual(texts(keys.map((key) => view.get(Buffer.from(key))!)), texts(view));
+      assert.equal(view.has("view/\xff"), false);
+      const before = view.range({ all: true });
+      await view.at((await client.txn({ success: [{ delete: "view/a" }, { put: "view/b", value: "b" }] })).revision);
+      assert.deepEqual([view.get("view/a"), view.get("view/b")?.text(), view.size], [undefined, "b", 4]);
+      assert.deepEqual(texts(view.range({ start: "view/b", end: keys[2]! })), ["b", "1"]);
+      assert.deepEqual(texts(before), ["0", "1", "2", "3"], "a loop stays at the revision at which it began");
+      const elsewhere = await client.put("beside-the-view", "");
+      await view.at(elsewhere.revision);
+      assert.ok(view.revision >= elsewhere.revision);
+      await view.close();
+    },
+  },
+  {
+    name: "nothing that a view hands out can alter it",
+    run: async (client) => {
+      const view = await client.view("frozen/a");
+      const changes = view.changes();
+      const { revision } = await client.put("frozen/a", '{"n":1}');
+      for await (const change of changes) {
+        assert.ok(change.kind === "events" && change.events[0]?.kind === "put");
+        assert.equal(change.revision, revision);
+        for (const kv of [change.events[0].kv, view.get("frozen/a")!, ...view]) {
+          kv.value.fill(0);
+          kv.keyBytes.fill(0);
+          Object.assign(kv.json() as object, { n: 2 });
+          assert.throws(() => Object.assign(kv, { version: 7 }), TypeError);
+        }
+        break;
+      }
+      assert.equal(JSON.stringify(view.get("frozen/a")), JSON.stringify(await client.get("frozen/a")));
+      await view.close();
+    },
+  },
+  {
+    name: "a wait for a view ends with its timeout, with its signal, and when the view is closed",
+    run: async (client) => {
+      await client.put("ended/a", "1");
+      const view = await client.view({ prefix: "ended/" });
+      const far = view.revision + 1_000_000;
+      await assert.rejects(view.at(far, { timeoutMs: 5 }), code("TIMEOUT"));
+      await assert.rejects(view.at(far, { signal: AbortSignal.abort() }), code("ABORTED"));
+      await assert.rejects(view.at(undefined as never), code("INVALID_ARGUMENT"));
+      await assert.rejects(client.view({ prefix: "" }), code("INVALID_ARGUMENT"));
+      for await (const _ of view.changes({ signal: AbortSignal.abort() })) assert.fail("nothing has changed");
+      const next = view.changes()[Symbol.asyncIterator]().next();
+      await Promise.all([assert.rejects(view.at(far), code("CLOSED")), view.close()]);
+      assert.equal((await next).done, true);
+      await client.put("ended/a", "2");
+      assert.deepEqual(texts(view), ["1"]);
+    },
+  },
+];

@@ -1,0 +1,53 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { BATCH_PREFIX_BYTES } from "../../batch.ts";
+import { growthCost } from "../commands/growth-cost.ts";
+import { growth } from "../commands/no-space.ts";
+import { ResultReader } from "../results/result.ts";
+import { apply, batchOf, newMachine, type Build } from "../test/applying.ts";
+import type { ModelOp } from "../test/model-txn.ts";
+import { bytesOf } from "../test/model.ts";
+import { appendTxn } from "../test/txn-actions.ts";
+
+const alone =
+  (by: number): Build =>
+  (batch) =>
+    batch.increment(bytesOf("n"), by);
+const txn =
+  (...success: readonly ModelOp[]): Build =>
+  (batch) =>
+    appendTxn(batch, { compare: [], success, failure: [] });
+const fleeting = (key: string): ModelOp => ({ op: "put", key, value: "", ttlMs: 30 });
+
+function refusalAt(featureLevel: number, build: Build): string | undefined {
+  const machine = newMachine();
+  const commands = batchOf(build).record.subarray(BATCH_PREFIX_BYTES);
+  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel, commands, count: 1 }, true);
+  while (!machine.step(100));
+  const results = new ResultReader(machine.results());
+  results.next();
+  return results.refusal?.code;
+}
+
+test("an entry of feature level 1 has no increments, and one time to live in a transaction", () => {
+  const builds = [alone(1), txn({ op: "increment", key: "n", by: 1 }), txn(fleeting("a"), fleeting("b")), txn(fleeting("a"))];
+  assert.deepEqual(
+    builds.map((build) => refusalAt(1, build)),
+    ["unsupported", "malformed", "malformed", undefined],
+  );
+  for (const build of builds) assert.equal(refusalAt(2, build), undefined);
+});
+
+test("members refuse an amount that is no safe integer", () => {
+  for (const by of [0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53]) assert.equal(refusalAt(2, alone(by)), "malformed");
+});
+
+test("an increment counts as growth, and adds no more than the leader expects", () => {
+  for (const build of [alone(Number.MIN_SAFE_INTEGER), txn({ op: "increment", key: "n", by: Number.MIN_SAFE_INTEGER })]) {
+    const machine = newMachine();
+    const { record } = batchOf(build);
+    const cost = growthCost(record, 1, machine);
+    apply(machine, build);
+    assert.deepEqual([growth(record, 1), cost.keys, cost.bytes >= machine.usedBytes], ["all", 1, true]);
+  }
+});
