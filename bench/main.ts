@@ -14,6 +14,7 @@ import path from "node:path";
 import { parseArgs } from "node:util";
 import type { Leadership } from "#process-cluster";
 import { comparisons } from "./against.ts";
+import { measureIncrements, measureViewReads } from "./data.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
 import { measureHop } from "./hop-floor.ts";
@@ -450,6 +451,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   watch: () => besidePuts("Three nodes, durable, watched", watched),
   store: besideMemory,
   keys: manyKeys,
+  increment: () => measureIncrements(setting),
+  view: () => measureViewReads(setting),
   steady: steadyWrites,
   deletion: bigDeletion,
   backup: backups,

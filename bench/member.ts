@@ -75,6 +75,7 @@ async function answer(request: Request): Promise<unknown> {
         if (request.backups === true) return runBackedUpLoad(engine, request, put);
         return request.watchers === undefined ? runLoad(request, put) : runWatchedLoad(engine, request, request.watchers, put);
       }
+      if (request.operation === "increment") return runLoad(request, () => engine.increment("counter0"));
       if (request.operation === "txn") {
         return runLoad(request, (client, count) => {
           const put = key(client, count);

@@ -2,7 +2,7 @@
 import type { CommonOrder, NodeProcess, ProcessCluster } from "#process-cluster";
 
 /** The operation of each call. `txn` is a transaction that compares one key, and writes it. */
-export type Operation = "put" | "txn" | "linearizable" | "lease" | "eventual";
+export type Operation = "put" | "increment" | "txn" | "linearizable" | "lease" | "eventual";
 
 /**
  * Watches in the process of the callers. Each watches one key. This is either the key that the load

@@ -1,0 +1,47 @@
+/** Measures increments of one busy key beside plain puts, and reads from a view. */
+import { Engine } from "d-engine";
+import { startEngine } from "./engine.ts";
+import type { Setting } from "./interruptions.ts";
+import { keyIndex, makeKeys } from "./load.ts";
+import { measure } from "./measure.ts";
+import { median, round, rowsTable, summarize, type Row } from "./report.ts";
+import { VALUE_BYTES } from "./work.ts";
+
+const KEYS = 10_000;
+const CALLERS = 500;
+const VIEW_READS = 5_000_000;
+
+/** Puts and increments take turns on one cluster. The first pair warms it up, and does not count. */
+export async function measureIncrements({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+  const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
+  const load = { clients: CALLERS, keys: KEYS, seconds: quick ? 0.7 : 2 };
+  const pairs: { readonly share: number; readonly rows: readonly Row[] }[] = [];
+  for (let pair = 0; pair <= (quick ? 3 : 5); pair++) {
+    const put = { name: "put, many keys", ...(await measure(cluster.nodes, { ...load, operation: "put" })) };
+    const increment = { name: "increment, one key", ...(await measure(cluster.nodes, { ...load, operation: "increment" })) };
+    if (put.failures + increment.failures > 0) throw new Error("calls have failed, so their rate means nothing");
+    if (pair > 0) pairs.push({ share: (100 * increment.perSecond) / put.perSecond, rows: [put, increment] });
+  }
+  await cluster.close();
+  print(`\nThree nodes, durable, ${CALLERS} callers`);
+  print(rowsTable(pairs.toSorted((a, b) => a.share - b.share)[pairs.length >> 1]!.rows));
+  const shares = pairs.map(({ share }) => share);
+  goals.push(summarize(`${CALLERS} increments of one key at once`, shares, { unit: "% of puts", required: 60, bound: "least" }));
+}
+
+export async function measureViewReads({ print, goals }: Setting): Promise<void> {
+  const engine = await Engine.open({ dataDir: "memory:" });
+  const keys = makeKeys(KEYS);
+  await Promise.all(keys.map((key) => engine.put(key, new Uint8Array(VALUE_BYTES))));
+  const view = await engine.view({ all: true });
+  const rates = Array.from({ length: 5 }, () => {
+    const begunAt = performance.now();
+    let found = 0;
+    for (let count = 0; count < VIEW_READS; count++) found += view.get(keys[keyIndex(0, count, KEYS)]!)?.version ?? 0;
+    if (found !== VIEW_READS) throw new Error("the view lacks keys");
+    return (1_000 * VIEW_READS) / (performance.now() - begunAt);
+  });
+  await engine.close();
+  print(`\nview.get() among ${round(KEYS)} keys: ${round(median(rates))} per second`);
+  goals.push(summarize("view.get()", rates, { unit: "per s", required: 5_000_000, bound: "least" }));
+}
