@@ -7,7 +7,7 @@ import { describeValue, isKey } from "../checks.ts";
 import { types } from "node:util";
 import { KEY_BYTES_MAX } from "../../core/kv/limits.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
-import { invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
 import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 
@@ -140,4 +140,12 @@ export function toInterval(range: KeyRange): KeyInterval {
 export function toTargetInterval(target: Target): KeyInterval {
   if (!isKey(target)) return toInterval(target);
   return intervalOf(toKey(target));
+}
+
+/** Adds the key to an error. Members refuse without naming it, but the call has only one key. */
+export function namingKey<E>(error: E, key: Key): E | EngineError {
+  const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
+  if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
+  if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;
+  return new EngineError("NOT_FOUND", `there is no key ${id} of which anything could be kept`, { what: "key", id });
 }

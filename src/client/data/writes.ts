@@ -3,10 +3,10 @@ import { COUNTERS_LEVEL } from "../../core/levels.ts";
 import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
-import { EngineError, invalidArgument, invalidValue } from "../../errors.ts";
+import { invalidArgument, type EngineError } from "../../errors.ts";
 import { failure } from "../caller-stack.ts";
 import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
-import { leaseIdOf, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
+import { leaseIdOf, namingKey, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
 import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
 import type { WriteWaiter } from "../calls/calls.ts";
@@ -61,7 +61,7 @@ export class LocalWrites {
       const valueBytes = ignoreValue === true ? NOTHING : toValue(value!);
       const { answerBytesMax } = this.#context.settings;
       return this.#context.command(
-        { signal, timeoutMs, explain: (error) => ofKey(error, key) },
+        { signal, timeoutMs, explain: (error) => namingKey(error, key) },
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
         (result) => {
           if (result.cut)
@@ -113,7 +113,7 @@ export class LocalWrites {
         return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, send);
       }
       return this.#context.command(
-        { signal, timeoutMs, explain: (error) => ofKey(error, key) },
+        { signal, timeoutMs, explain: (error) => namingKey(error, key) },
         (batch) => batch.increment(keyBytes, by, { ttlMs, lease }),
         (result) => result.counter,
       );
@@ -166,14 +166,6 @@ let capturedResolve!: (result: PutResult | PromiseLike<never>) => void;
 const capture = (resolve: (result: PutResult | PromiseLike<never>) => void): void => {
   capturedResolve = resolve;
 };
-
-/** Adds the key to an error. Members refuse without naming it, but the call has only one key. */
-function ofKey(error: EngineError, key: Key): EngineError {
-  const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
-  if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
-  if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;
-  return new EngineError("NOT_FOUND", `there is no key ${id} of which anything could be kept`, { what: "key", id });
-}
 
 function putResult(reader: ResultReader): PutResult {
   const prevKv = reader.prevKv();

@@ -5,6 +5,7 @@
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
+import { failure } from "../caller-stack.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 
 /** Takes back what was set up. */
@@ -86,8 +87,7 @@ export class Ending {
       promise.then(resolve, resolve);
     });
     undo();
-    this.throwIfOver();
-    return await promise;
+    return await (this.reason === undefined ? promise : failure(this.reason));
   }
 
   /** Resolves after this time, or at the end if that comes first. */

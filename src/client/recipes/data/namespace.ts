@@ -3,6 +3,7 @@
  * The recipes are built on those, so locks, jobs and views stay under the prefix by themselves.
  */
 import { EngineError } from "../../../errors.ts";
+import { namingKey } from "../../calls/arguments.ts";
 import { followSignal } from "../../checks.ts";
 import type { Client, Primitives, Recipes } from "../../client.ts";
 import type { Cluster, Maintenance, Members } from "../../cluster.ts";
@@ -115,7 +116,7 @@ export class Namespace implements Client {
   }
 
   async put(key: Key, value: Value | undefined, options?: PutOptions): Promise<PutResult> {
-    return this.#prefix.putResult(await this.#parent.put(this.#prefix.key(key), value!, options));
+    return this.#prefix.putResult(await ofKey(key, this.#parent.put(this.#prefix.key(key), value!, options)));
   }
 
   async delete(target: Target, options?: DeleteOptions): Promise<DeleteResult> {
@@ -127,7 +128,7 @@ export class Namespace implements Client {
   }
 
   async increment(key: Key, by?: number, options?: IncrementOptions): Promise<number> {
-    return await this.#parent.increment(this.#prefix.key(key), by, options);
+    return await ofKey(key, this.#parent.increment(this.#prefix.key(key), by, options));
   }
 
   async txn<const S extends readonly Op[], const F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
@@ -207,6 +208,15 @@ export class Namespace implements Client {
       [Symbol.asyncDispose]: close,
       [Symbol.asyncIterator]: () => closingIterator(mapped(source[Symbol.asyncIterator](), strip, finish), close),
     };
+  }
+}
+
+/** Lets an error name the key as the caller knows it. */
+async function ofKey<T>(key: Key, call: Promise<T>): Promise<T> {
+  try {
+    return await call;
+  } catch (error) {
+    throw namingKey(error, key);
   }
 }
 

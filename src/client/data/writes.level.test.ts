@@ -1,0 +1,36 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { pathToFileURL } from "node:url";
+import type { createTestCluster } from "../../testing/test-cluster.ts";
+import { buildEdited } from "../../testing/test/canary-bundle.ts";
+
+const FOUNDED_AT_LEVEL_1 = {
+  file: "node/members/founding.ts",
+  find: "const commonLevel = Math.min(FEATURE_LEVEL,",
+  replace: "const commonLevel = Math.min(1,",
+};
+
+test("no increment reaches the log before the upgrade to feature level 2 is finished", async (context) => {
+  const { file, close } = await buildEdited([FOUNDED_AT_LEVEL_1], "testing/test-cluster.ts");
+  context.after(close);
+  const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
+  const cluster = await built.createTestCluster({ seed: 1 });
+  context.after(() => cluster.close());
+  const engine = await cluster.leader();
+  const fleeting = ["a", "b"].map((put) => ({ put, value: "", ttlMs: 60_000 }));
+  const calls = [() => engine.increment("n"), () => engine.txn({ success: [{ increment: "n" }] }), () => engine.txn({ success: fleeting })];
+  await engine.txn({ success: fleeting.slice(1) });
+  await cluster.clock.advance(2_000);
+  const { commitIndex } = await engine.maintenance.status();
+  for (const call of calls) await assert.rejects(call, { code: "UNSUPPORTED", mayHaveApplied: false });
+  assert.equal((await engine.maintenance.status()).commitIndex, commitIndex);
+
+  // This member will begin with a log that does not have the new level.
+  const { name } = cluster.engines.find((each) => each !== engine)!;
+  cluster.link(engine.name, name, "cut");
+  await engine.cluster.finishUpgrade();
+  for (const call of calls) await call();
+  const increment = (await cluster.restart(name)).increment("n");
+  cluster.heal();
+  assert.equal(await increment, 3);
+});
