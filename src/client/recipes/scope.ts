@@ -62,6 +62,8 @@ export class Scope {
   }
 
   forget(owned: Owned): void {
+    // A lock forgets itself as soon as it begins to close. The client must still wait for its release.
+    if (this.#isClosed) return;
     this.#owned.delete(owned);
     if (this.isEmpty) this.#parent?.forget(this);
   }
