@@ -9,14 +9,14 @@
  * The order within a turn is part of its safety. The clock is read after the input was gathered. If
  * it were read before, there could be a pause between the two, and a read that arrived after the
  * end of the lease would be answered. Then each part has its share, in the order of the list in
- * #startRaft().
+ * #listParts().
  */
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { ClockMark } from "../core/raft/lease-clock.ts";
 import { Raft } from "../core/raft/raft.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
-import { asEngineError, EngineError, toWire } from "../errors.ts";
+import { asEngineError, type EngineError, toWire } from "../errors.ts";
 import type { Storage } from "../storage/storage.ts";
 import type { DiskProgress } from "../storage/thread/disk-protocol.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
@@ -27,17 +27,17 @@ import type { CallId, CertificateStatus, FromNode, ToNode } from "./context/boun
 import { closeWithin, endError, removedError, wrongDataError } from "./ending.ts";
 import { answeredCall, type CallHandlers } from "./context/call-table.ts";
 import type { Environment } from "./context/environment.ts";
-import { answerWaiting, Founding } from "./members/founding.ts";
+import { Enrolment } from "./members/enrolment.ts";
+import { tellOwnAddress } from "./members/own-address.ts";
 import { encodeIdentity } from "./members/identity.ts";
 import type { Identity, NodeContext, LifePhase } from "./context/node-context.ts";
 import { Inbox, type PeerFrame } from "./context/inbox.ts";
 import { inspect } from "./inspection.ts";
 import { FeatureLevels } from "./members/feature-levels.ts";
 import { FoundingReport } from "./members/founding-report.ts";
-import { Joiner, JoinRequests } from "./members/joining.ts";
+import { JoinRequests } from "./members/joining.ts";
 import { LinkProblems } from "./members/link-problems.ts";
 import { LeaderProposals } from "./leading/leader-proposals.ts";
-import { decodeFoundingQuestion, encodeFoundingAnswer } from "./frames/founding-frames.ts";
 import { FRAME_ANNOUNCE, FRAME_FULL_DISK, FRAME_PRIORITY, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_ANSWER } from "./frames/cluster-frames.ts";
 import { LeadershipTransfers } from "./leading/leadership-transfers.ts";
 import {
@@ -54,8 +54,8 @@ import { Admission } from "./members/admission.ts";
 import { DataCheck } from "./members/data-check.ts";
 import { LostDisks } from "./members/lost-disks.ts";
 import { Upkeep } from "./members/upkeep.ts";
-import type { NodeOptions, PeerListener } from "./context/node-options.ts";
-import type { PendingCalls, TurnPart } from "./context/node-part.ts";
+import type { NodeOptions } from "./context/node-options.ts";
+import { hasTurn, type NodePart, type TurnPart } from "./context/node-part.ts";
 import { openState, type OpenedState } from "./open-state.ts";
 import { createOpeningReport } from "./context/opening-report.ts";
 import { Outage } from "./consensus/outage.ts";
@@ -75,7 +75,7 @@ import type {
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
 import { Reads } from "./consensus/reads.ts";
-import { advertisedBy, explainUnsynced, foundLog, readClockMark, recoverMember, withAdvertised } from "./members/recovery.ts";
+import { explainUnsynced, readClockMark, recoverMember, withAdvertised } from "./members/recovery.ts";
 import { FullDisk } from "./stored/full-disk.ts";
 import { FullMembers } from "./members/full-members.ts";
 import { Priorities } from "./leading/priorities.ts";
@@ -97,8 +97,6 @@ export class Node {
   readonly #state: ReplicatedState;
   #identity: Identity;
   #transport: Transport | undefined;
-  #founding: Founding | undefined;
-  #joiner: Joiner | undefined;
   #raft: Raft | undefined;
   #applier: Applier | undefined;
   readonly #proposals: Proposals;
@@ -106,32 +104,27 @@ export class Node {
   readonly #reads: Reads;
   readonly #snapshots: Snapshots;
   readonly #output: RaftOutput;
-  readonly #membership: Admission;
+  readonly #admission: Admission;
   readonly #addresses: MemberAddresses;
-  readonly #moves: LeadershipTransfers;
+  readonly #transfers: LeadershipTransfers;
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
   readonly #upkeep: Upkeep;
   readonly #levels: FeatureLevels;
   readonly #dataCheck: DataCheck;
-  readonly #foundingReport: FoundingReport;
-  readonly #lostDisks: LostDisks;
+  readonly #enrolment: Enrolment;
   readonly #links: LinkProblems;
-  readonly #duties: LeaderProposals;
+  readonly #leaderProposals: LeaderProposals;
   readonly #status: StatusReport;
   readonly #outage = new Outage();
-  readonly #space: Quota;
+  readonly #quota: Quota;
   readonly #fullMembers: FullMembers;
   readonly #fullDisk: FullDisk;
-  readonly #relief: SlowDiskHandover;
+  readonly #slowDisk: SlowDiskHandover;
   readonly #priorities: Priorities;
-  /**
-   * The parts with a share in every turn, in the order of the turn. The list is empty before Raft
-   * begins.
-   */
+  #parts: readonly NodePart[];
+  /** These of the parts have a share in every turn. There are none before Raft begins. */
   #turnParts: readonly TurnPart[] = [];
-  /** The parts in which calls wait for their answers. */
-  readonly #pendingCalls: readonly PendingCalls[];
   readonly #handlers: CallHandlers<NodeCall> & StateHandlers;
   /**
    * The handlers of frames, by the first byte of the frame. Other frames are ignored, because a
@@ -144,8 +137,8 @@ export class Node {
     [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => this.#snapshots.onChunk(from, bytes),
     [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, now) => this.#snapshots.onAck(from, bytes, now),
     [FRAME_ANNOUNCE]: (from, bytes, raft) => this.#addresses.onAnnounce(from, bytes, raft),
-    [FRAME_MOVE_LEADER]: (from, bytes, raft) => this.#moves.onMoveLeader(from, bytes, raft),
-    [FRAME_MOVE_LEADER_ANSWER]: (from, bytes, raft, now) => this.#moves.onAnswer(from, bytes, raft, now),
+    [FRAME_MOVE_LEADER]: (from, bytes, raft) => this.#transfers.onMoveLeader(from, bytes, raft),
+    [FRAME_MOVE_LEADER_ANSWER]: (from, bytes, raft, now) => this.#transfers.onAnswer(from, bytes, raft, now),
     [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
     [FRAME_CHANGE_REFUSED]: (_from, bytes) => this.#changes.onRefused(bytes),
     [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
@@ -209,13 +202,13 @@ export class Node {
     });
     this.#state = opened.state;
     this.#fullMembers = new FullMembers(this.#context);
-    this.#space = new Quota(this.#context, this.#fullMembers);
+    this.#quota = new Quota(this.#context, this.#fullMembers);
     this.#proposals = new Proposals({
       memberId: () => this.#identity.memberId,
       bootId,
       resendMs: options.electionTimeoutMs / 2,
       pendingBytesMax: options.pendingBytesMax,
-      space: this.#space,
+      space: this.#quota,
       isHeld: () => this.#state.holdsCalls,
       isCopyBehind: () => this.#snapshots.lag?.isLong === true,
       isLed: () => this.#raft?.leader !== undefined,
@@ -239,16 +232,25 @@ export class Node {
       hasFullDisk: (id) => this.#fullMembers.hasFullDisk(id),
     });
     this.#output = new RaftOutput({ context: this.#context, reads: this.#reads, snapshots: this.#snapshots });
-    this.#foundingReport = new FoundingReport(this.#context);
+    const report = new FoundingReport(this.#context);
     this.#levels = new FeatureLevels(this.#context);
-    this.#lostDisks = new LostDisks(this.#context);
-    this.#membership = new Admission(this.#context, {
-      foundingReport: this.#foundingReport,
+    const lostDisks = new LostDisks(this.#context);
+    this.#enrolment = new Enrolment(this.#context, {
+      report,
+      lostDisks,
+      links: this.#links,
+      onSaved: (saved) => {
+        this.#identity = saved;
+      },
+      onActive: (active, log) => this.#onActive(active, log),
+    });
+    this.#admission = new Admission(this.#context, {
+      foundingReport: report,
       levels: this.#levels,
-      onCalled: (name) => this.#founding?.onCalled(name),
+      onCalled: (name) => this.#enrolment.onCalled(name),
     });
     this.#addresses = new MemberAddresses(this.#context);
-    this.#moves = new LeadershipTransfers(this.#context);
+    this.#transfers = new LeadershipTransfers(this.#context);
     this.#dataCheck = new DataCheck(this.#context, {
       onJudged: (isRight) => this.#onDataJudged(isRight),
       isReceiving: () => this.#snapshots.isReceiving,
@@ -256,16 +258,16 @@ export class Node {
     this.#changes = new MemberChanges(this.#context, {
       levels: this.#levels,
       repair: (raft) => this.#dataCheck.repair(raft),
-      placeOf: (id) => this.#membership.placeOf(id),
+      placeOf: (id) => this.#admission.placeOf(id),
     });
-    this.#joinRequests = new JoinRequests(this.#context, this.#lostDisks);
+    this.#joinRequests = new JoinRequests(this.#context, lostDisks);
     this.#upkeep = new Upkeep(this.#context);
-    this.#duties = new LeaderProposals(this.#context);
+    this.#leaderProposals = new LeaderProposals(this.#context);
     this.#status = new StatusReport(this.#context, {
-      space: this.#space,
+      space: this.#quota,
       links: this.#links,
       dataCheck: this.#dataCheck,
-      wasRemoved: (raft) => this.#membership.isRemoved(raft),
+      wasRemoved: (raft) => this.#admission.isRemoved(raft),
     });
     this.#fullDisk = new FullDisk({
       context: this.#context,
@@ -273,8 +275,8 @@ export class Node {
       write: (write) => this.#writeOwn(write),
     });
     this.#priorities = new Priorities(this.#context);
-    this.#relief = new SlowDiskHandover(this.#context, this.#output, this.#fullMembers);
-    this.#pendingCalls = [this.#proposals, this.#reads, this.#moves, this.#changes, this.#state];
+    this.#slowDisk = new SlowDiskHandover(this.#context, this.#output, this.#fullMembers);
+    this.#parts = this.#listParts();
     this.#handlers = { ...this.#state.handlers, ...this.#createHandlers() };
   }
 
@@ -338,7 +340,7 @@ export class Node {
       const createState = (host: StateHost): OpenedState => (opened = open(host));
       const node = new Node({ environment, options: withAdvertised(options, identity), storage, identity, createState, deliver });
       environment.observe?.(() => ({ raft: node.#raft, machine: opened?.kv?.kv, appliedIndex: node.#state.appliedIndex }));
-      if (storage.recovered.identity === undefined && log !== undefined) node.#reportAlone();
+      if (storage.recovered.identity === undefined && log !== undefined) node.#enrolment.reportAlone();
       await node.#start(log);
       return node;
     } catch (error) {
@@ -349,26 +351,14 @@ export class Node {
     }
   }
 
-  /**
-   * This member has just founded a cluster of itself. That is seldom intended if it listens for
-   * others and was given no founding list.
-   */
-  #reportAlone(): void {
-    if (this.#options.peer === undefined || this.#options.bootstrap !== undefined) return this.#foundingReport.onFounded();
-    const { name, clusterId: cluster } = this.#identity;
-    const message =
-      "a new cluster of this node alone was founded, since `peer` was given without `bootstrap`: nobody else is a member of it";
-    this.#context.post({ kind: "log", level: "warn", message, fields: { name, cluster } });
-  }
-
   async #start(log: RecoveredLog | undefined): Promise<void> {
     const { clock } = this.#environment;
     this.#turnNow = clock.now();
     // Raft must exist before the first frame can arrive.
     if (log !== undefined) this.#startRaft(log, await readClockMark(this.#storage, log));
     if (this.#options.peer !== undefined) {
-      this.#transport = await this.#environment.createTransport(() => this.#membership.hello(), {
-        judge: (hello) => this.#membership.judge(hello),
+      this.#transport = await this.#environment.createTransport(() => this.#admission.hello(), {
+        judge: (hello) => this.#admission.judge(hello),
         onFrame: (from, lane, bytes) => {
           this.#inbox.addFrame({ from, lane, bytes });
           this.#wake();
@@ -383,14 +373,13 @@ export class Node {
           this.#wake();
         },
         onProblem: (peer, problem) => this.#links.onProblem(peer, problem),
-        onRefused: (peer, reason) => this.#membership.onRefused(peer, reason),
+        onRefused: (peer, reason) => this.#admission.onRefused(peer, reason),
         onRefusedCaller: (caller) => this.#links.onRefusedCaller(caller),
-        onQuestion: (question, isTrusted) => this.#answer(question, isTrusted),
+        onQuestion: (question, isTrusted) => this.#enrolment.answer(question) ?? this.#joinRequests.answer(question, isTrusted),
       });
-      this.#membership.setPeers();
+      this.#admission.setPeers();
     }
-    if (log === undefined && this.#identity.phase === "joining") this.#startJoining();
-    else if (log === undefined) this.#startFounding();
+    if (log === undefined) this.#enrolment.start();
     this.#storage.failed.then(
       (error) => this.#fail(error),
       () => {},
@@ -400,6 +389,7 @@ export class Node {
     this.#deliver([{ kind: "opened", status: this.#status.status, shared: this.#state.shared() }]);
     this.#wake();
   }
+
   #startRaft(recovered: RecoveredLog, clockMark?: ClockMark): void {
     const { clock, random } = this.#environment;
     const { electionTimeoutMs, heartbeatMs, logMemoryBytesMax } = this.#options;
@@ -416,7 +406,7 @@ export class Node {
       wallNow: clock.wallNow(),
     });
     this.#raft = raft;
-    this.#membership.boundLease();
+    this.#admission.boundLease();
     this.#applier = new Applier({
       raft,
       storage: this.#storage,
@@ -433,7 +423,7 @@ export class Node {
         if (call !== undefined && !this.#ownWrites.done(call, results)) this.#outbox.push({ kind: "written", call, results });
       },
       onConfiguration: () => {
-        this.#membership.setPeers();
+        this.#admission.setPeers();
         this.#links.refresh();
       },
       onApplied: () => this.#reads.onApplied(),
@@ -441,15 +431,23 @@ export class Node {
     });
     this.#snapshots.start(raft, recovered.base.lastIncludedIndex);
     if (this.#identity.hasWrongData === true) this.#state.trust?.(false, wrongDataError);
-    this.#tellAddress(raft);
-    this.#turnParts = [
-      this.#moves,
+    tellOwnAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#saveIdentity(identity));
+    this.#parts = this.#listParts();
+    this.#turnParts = this.#parts.filter(hasTurn);
+  }
+
+  /** Returns all parts, in the order of a turn. The applier is missing until Raft begins. */
+  #listParts(): readonly NodePart[] {
+    return [
+      this.#enrolment,
+      this.#links,
+      this.#transfers,
       this.#changes,
       this.#joinRequests,
       this.#upkeep,
       this.#levels,
       this.#dataCheck,
-      this.#membership,
+      this.#admission,
       // This must know whether a majority has space before anything is proposed.
       this.#fullMembers,
       this.#proposals,
@@ -458,188 +456,40 @@ export class Node {
       // applied.
       this.#output,
       this.#applier,
-      this.#duties,
+      this.#leaderProposals,
       this.#addresses,
-      this.#space,
+      this.#quota,
       this.#fullDisk,
-      this.#relief,
+      this.#slowDisk,
       this.#priorities,
       // The parts since then have proposed or asked for something.
       this.#output,
       this.#snapshots,
-    ];
+      this.#state,
+    ].filter((part) => part !== undefined);
   }
 
-  /** Tells the others where they reach this member, if it has moved since it last said so. */
-  #tellAddress({ configuration }: Raft): void {
-    const { memberId: id, advertised } = this.#identity;
-    const { peer } = this.#options;
-    if (peer !== undefined) this.#warnIfMoved(peer);
-    // A cluster of one that listened nowhere has no address.
-    const hasNone = configuration.members.some((member) => member.id === id && member.peerAddress === "");
-    if (peer === undefined || (peer.advertise === advertised?.address && !hasNone)) return;
-    this.#changes.addOwn({ what: "update", id, peerAddress: peer.advertise }, (error) => {
-      if (this.#phase === "open") this.#onAddressTold(peer, error);
-    });
+  /** The node has founded or joined its cluster. */
+  #onActive(identity: Identity, log: RecoveredLog): void {
+    this.#identity = identity;
+    this.#turnNow = this.#environment.clock.now();
+    this.#startRaft(log);
+    this.#links.refresh();
+    this.#admission.setPeers();
+    this.#wake();
   }
 
-  /** The address that the options name was one of this machine the last time, and is none now. */
-  #warnIfMoved(peer: PeerListener): void {
-    const { advertised, name } = this.#identity;
-    if (peer.advertise !== advertised?.address || !advertised.isOwn || advertisedBy(peer, this.#environment).isOwn) return;
-    const message =
-      "this machine does not have the address any more at which the others look for this member: say where they reach it (peer.advertise), and it tells them";
-    const has = this.#environment.machineAddresses?.().join(", ") ?? "";
-    this.#context.post({ kind: "log", level: "warn", message, fields: { name, peerAddress: peer.advertise, has } });
-  }
-
-  #onAddressTold(peer: PeerListener, error: EngineError | undefined): void {
-    const { post } = this.#context;
-    const { advertise: peerAddress } = peer;
-    if (error !== undefined) {
-      const fields = { peerAddress, reason: error.message };
-      post({ kind: "log", level: "warn", message: "the others do not accept the new address of this member", fields });
-      return;
-    }
-    post({ kind: "log", level: "info", message: "the others know the new address of this member", fields: { peerAddress } });
-    this.#identity = { ...this.#identity, advertised: advertisedBy(peer, this.#environment) };
-    this.#storage.saveIdentity(encodeIdentity(this.#identity)).catch((reason: unknown) => this.#fail(asEngineError(reason)));
-  }
-
-  #startFounding(): void {
-    const { clock } = this.#environment;
-    let founded: RecoveredLog | undefined;
-    this.#founding = new Founding({
-      identity: this.#identity,
-      clock,
-      random: this.#environment.random,
-      electionTimeoutMs: this.#options.electionTimeoutMs,
-      ask: (member, question, onAnswer) => {
-        this.#transport?.ask?.(member.address, question).then(
-          (answer) =>
-            this.#later(() => {
-              this.#links.onUp(member.name);
-              onAnswer(answer, "");
-            }),
-          (error: Error) =>
-            this.#later(() => {
-              this.#links.onProblem(member.name, error.message);
-              onAnswer(undefined, error.message);
-            }),
-        );
-      },
-      save: async (identity) => {
-        // An active member must have a log, so the log comes first. An active member without one
-        // has lost it.
-        if (identity.phase === "active") founded = await foundLog(this.#storage, identity);
-        await this.#storage.saveIdentity(encodeIdentity(identity));
-        this.#identity = identity;
-      },
-      onActive: (identity) => {
-        this.#identity = identity;
-        this.#founding = undefined;
-        this.#joiner?.close();
-        this.#foundingReport.end();
-        if (this.#phase !== "open" || founded === undefined) return;
-        this.#turnNow = clock.now();
-        this.#startRaft(founded);
-        this.#foundingReport.onFounded();
-        this.#links.refresh();
-        this.#membership.setPeers();
-        this.#wake();
-      },
-      onOther: (name, reason) => this.#foundingReport.onOtherCluster(name, reason),
-      onRefused: (name, reason) => this.#foundingReport.onLost(name, reason),
-      onLost: (reason) => this.#onLostDisk(reason),
-      onFailed: (error) => this.#fail(error),
-    });
-    this.#foundingReport.begin(() => this.#founding?.waitsFor() ?? "");
-  }
-
-  /** Answers somebody who is no member of a cluster yet. */
-  #answer(question: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
-    const asked = decodeFoundingQuestion(question);
-    if (asked === undefined) return this.#joinRequests.answer(question, isTrusted);
-    return encodeFoundingAnswer(this.#founding?.answer(asked) ?? answerWaiting(this.#context, this.#lostDisks, asked));
-  }
-
-  /** The other members have a cluster that knows this one with another data directory. */
-  #onLostDisk(reason: string): void {
-    const { incarnation, restored } = this.#identity;
-    if (this.#options.replacesLostDisk && restored === undefined) return this.#rejoin();
-    const advice =
-      restored === undefined
-        ? `Votes of an empty disk could undo acknowledged writes. Put the old data directory back, or say ifWiped: "replace", and the member joins again with an empty one`
-        : `The backup was restored for a cluster that has begun already. Take an empty directory, and say ifWiped: "replace"`;
-    this.#fail(
-      new EngineError("INCOMPATIBLE", `a majority of the members refuses this one: ${reason}. ${advice}`, {
-        what: "incarnation",
-        found: incarnation,
-        supported: "the incarnation that the cluster has recorded",
-      }),
-    );
+  #saveIdentity(identity: Identity): void {
+    this.#identity = identity;
+    this.#storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
   }
 
   /** Remembers on disk that this member was removed, and whom it can ask to be taken in again. */
   #onRemoved(): void {
     const others = this.#raft?.configuration.members.filter(({ id }) => id !== this.#identity.memberId) ?? [];
     const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
-    this.#identity = { ...this.#identity, removedFrom };
-    this.#storage.saveIdentity(encodeIdentity(this.#identity)).catch(() => {}); // Storage reports its own failures.
+    this.#saveIdentity({ ...this.#identity, removedFrom });
     this.#fail(removedError());
-  }
-
-  /**
-   * The disk of this member was lost. It takes its own place as a new member (joining.ts). Meanwhile
-   * it still takes part in a founding. So if the disks of all others are lost too, a new cluster
-   * begins.
-   */
-  #rejoin(): void {
-    if (this.#phase !== "open" || this.#joiner !== undefined) return;
-    this.#foundingReport.end();
-    const { name, memberId } = this.#identity;
-    const message = "the disk of this member was lost: it joins its cluster again, as a new member";
-    this.#context.post({ kind: "log", level: "warn", message, fields: { name, member: memberId } });
-    this.#startJoining();
-  }
-
-  #startJoining(): void {
-    if (this.#identity.removedFrom !== undefined) {
-      const message = "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";
-      this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#identity.name } });
-    }
-    this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, founding }) => {
-      // What is written may make this member active in a new cluster. If it does not, others refuse
-      // this member again, and it joins again.
-      if (this.#founding?.isSaving === true) {
-        this.#joiner = undefined;
-        return;
-      }
-      this.#founding?.close();
-      this.#founding = undefined;
-      const { removedFrom: _, ...joining } = this.#identity;
-      const identity: Identity = {
-        ...joining,
-        bootstrap: undefined,
-        clusterId,
-        memberId: id,
-        joinedIndex: index,
-        founding,
-        phase: "active",
-      };
-      // An active member must have a log, so the log comes first.
-      const begin = async (): Promise<void> => {
-        const log = await foundLog(this.#storage, identity);
-        await this.#storage.saveIdentity(encodeIdentity(identity));
-        if (this.#phase !== "open") return;
-        this.#identity = identity;
-        this.#turnNow = this.#environment.clock.now();
-        this.#startRaft(log);
-        this.#membership.setPeers();
-        this.#wake();
-      };
-      begin().catch((error: unknown) => this.#fail(asEngineError(error)));
-    });
   }
 
   receive(messages: readonly ToNode[]): void {
@@ -736,14 +586,14 @@ export class Node {
         else this.#outbox.push({ kind: "failed", call: call.call, error: toWire(wrongDataError(false)) });
       },
       cancel: ({ call }) => {
-        for (const part of this.#pendingCalls) part.cancel(call);
+        for (const part of this.#parts) part.cancel?.(call);
       },
       members: (call, now) =>
         this.#addRead({ ...call, consistency: "linearizable", minRevision: 0 }, now, () =>
           this.#outbox.push({ kind: "members", call: call.call, members: this.#status.members }),
         ),
       moveLeader: (call, now) => {
-        this.#moves.add(call, now);
+        this.#transfers.add(call, now);
         this.#expireBy(now + call.timeoutMs);
       },
       changeMember: (call, now) => {
@@ -781,7 +631,7 @@ export class Node {
 
   #onInspect(call: CallId): void {
     const parts = {
-      space: this.#space,
+      space: this.#quota,
       status: this.#status,
       proposals: this.#proposals,
       certificates: this.#certificates,
@@ -820,6 +670,7 @@ export class Node {
       this.#wake();
     });
   }
+
   /** A snapshot replaces the state as a whole. */
   #install(restored: StateRestoring, meta: SnapshotMeta): void {
     this.#state.replace(restored, meta);
@@ -834,8 +685,7 @@ export class Node {
   #onDataJudged(isRight: boolean): void {
     const { hasWrongData, ...identity } = this.#identity;
     if (isRight === (hasWrongData !== true)) return;
-    this.#identity = isRight ? identity : { ...identity, hasWrongData: true };
-    this.#storage.saveIdentity(encodeIdentity(this.#identity)).catch(() => {}); // Storage reports its own failures.
+    this.#saveIdentity(isRight ? identity : { ...identity, hasWrongData: true });
     this.#state.trust?.(isRight, wrongDataError);
     if (!isRight) for (const part of [this.#proposals, this.#reads]) part.failAll(wrongDataError);
     const { name } = identity;
@@ -853,14 +703,14 @@ export class Node {
   #expire(now: number): void {
     this.#expireBy(this.#state.expireAt);
     if (now < this.#expireAt) return;
-    const next = Math.min(...this.#pendingCalls.map((part) => part.expire(now)));
+    const next = Math.min(...this.#parts.map((part) => part.expire?.(now) ?? Number.POSITIVE_INFINITY));
     // Deadlines are kept to 20 ms. So thousands of waiting calls are looked at rarely.
     this.#expireAt = Math.max(next, now + 20);
   }
 
   #arm(now: number): void {
     const raft = this.#raft;
-    let at = Math.min(this.#state.deadline, this.#expireAt);
+    let at = Math.min(this.#state.deadline(), this.#expireAt);
     if (raft !== undefined) {
       at = Math.min(at, raft.nextDeadline());
       for (const part of this.#turnParts) if (!part.isIdle(raft)) at = Math.min(at, part.deadline(raft, now));
@@ -875,6 +725,7 @@ export class Node {
     this.#outbox = [];
     this.#deliver(messages);
   }
+
   /** Stops at once, like a crash of the process. Nothing is handed over and nothing is answered. */
   kill(): void {
     if (this.#phase === "closed") return;
@@ -898,7 +749,7 @@ export class Node {
   }
 
   #failPending(): void {
-    for (const part of this.#pendingCalls) part.failAll((mayHaveApplied) => endError(this.#failure, mayHaveApplied));
+    for (const part of this.#parts) part.failAll?.((mayHaveApplied) => endError(this.#failure, mayHaveApplied));
     this.#refuseTurn();
   }
 
@@ -921,12 +772,7 @@ export class Node {
   }
 
   #stopParts(): void {
-    this.#founding?.close();
-    this.#founding = undefined;
-    this.#joiner?.close();
-    this.#foundingReport.end();
-    this.#links.end();
-    this.#snapshots.stop();
+    for (const part of this.#parts) part.stop?.();
     this.#raft = undefined;
     const transport = this.#transport;
     this.#transport = undefined;

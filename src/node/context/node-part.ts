@@ -1,10 +1,17 @@
-/**
- * The two kinds of parts that a node has. The node keeps each kind in one list (node.ts), so that a
- * new part is one more line there.
- */
+/** The parts of a node. The node keeps them in one list (node.ts), so a new part is one line there. */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId } from "./boundary.ts";
+
+/** A part has those of these methods that it needs. */
+export interface NodePart extends Partial<TurnPart>, Partial<PendingCalls> {
+  /** Ends the part's timers and its work in the background. It may be called twice. */
+  stop?(): void;
+}
+
+export function hasTurn(part: NodePart): part is TurnPart {
+  return part.poll !== undefined;
+}
 
 /**
  * A part with a share in the node's turns. It is asked only while Raft runs, that is, after the

@@ -183,7 +183,7 @@ export interface ReplicatedState extends PendingCalls {
   /** Continues work that takes several turns. Returns true if there is more to do at once. */
   pump(now: number): boolean;
   /** When pump() must be called next, at the latest. */
-  readonly deadline: number;
+  deadline(): number;
   /** When expire() must be called next, at the latest. Infinity if no call of its own is needed. */
   readonly expireAt: number;
   /**

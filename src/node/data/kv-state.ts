@@ -385,7 +385,7 @@ export class KvState implements ReplicatedState {
     return Math.min(this.#ranges.expire(now), this.#maintenance.expire(now));
   }
 
-  get deadline(): number {
+  deadline(): number {
     if (this.#refusal !== undefined) return this.#maintenance.deadline;
     return Math.min(this.#watching.deadline, this.#keeper.nextAt, this.#maintenance.deadline);
   }

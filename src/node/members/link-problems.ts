@@ -71,7 +71,7 @@ export class LinkProblems {
     this.#context.wake();
   }
 
-  end(): void {
+  stop(): void {
     this.#timer?.cancel();
   }
 

@@ -328,7 +328,7 @@ export class UserState implements ReplicatedState {
     return next;
   }
 
-  get deadline(): number {
+  deadline(): number {
     return Number.POSITIVE_INFINITY;
   }
 

@@ -1,0 +1,185 @@
+/**
+ * Makes a member of a node that has no log yet. The node founds a cluster with others
+ * (founding.ts), or joins one (joining.ts). If its disk was lost, it does both until one succeeds.
+ */
+import type { RecoveredLog } from "../../core/raft/ready.ts";
+import { asEngineError, EngineError } from "../../errors.ts";
+import type { Identity, NodeContext } from "../context/node-context.ts";
+import type { NodePart } from "../context/node-part.ts";
+import { decodeFoundingQuestion, encodeFoundingAnswer } from "../frames/founding-frames.ts";
+import type { FoundingReport } from "./founding-report.ts";
+import { answerWaiting, Founding } from "./founding.ts";
+import { encodeIdentity } from "./identity.ts";
+import { Joiner } from "./joining.ts";
+import type { LinkProblems } from "./link-problems.ts";
+import type { LostDisks } from "./lost-disks.ts";
+import { foundLog } from "./recovery.ts";
+
+export interface EnrolmentParts {
+  readonly report: FoundingReport;
+  readonly links: LinkProblems;
+  readonly lostDisks: LostDisks;
+  /** Is called when a step of the founding is on the disk. */
+  onSaved(identity: Identity): void;
+  /** Is called once, when the node is a member and has its log. */
+  onActive(identity: Identity, log: RecoveredLog): void;
+}
+
+/** Each node has one. */
+export class Enrolment implements NodePart {
+  readonly #context: NodeContext;
+  readonly #parts: EnrolmentParts;
+  #founding: Founding | undefined;
+  #joiner: Joiner | undefined;
+
+  constructor(context: NodeContext, parts: EnrolmentParts) {
+    this.#context = context;
+    this.#parts = parts;
+  }
+
+  start(): void {
+    if (this.#context.identity.phase === "joining") this.#startJoining();
+    else this.#startFounding();
+  }
+
+  stop(): void {
+    this.#founding?.close();
+    this.#founding = undefined;
+    this.#joiner?.close();
+    this.#parts.report.end();
+  }
+
+  /** A member of a cluster has called this node, which has no cluster yet. */
+  onCalled(name: string): void {
+    this.#founding?.onCalled(name);
+  }
+
+  /** Answers a node that waits for its founding. Returns undefined for any other question. */
+  answer(question: Uint8Array): Uint8Array | undefined {
+    const asked = decodeFoundingQuestion(question);
+    if (asked === undefined) return undefined;
+    return encodeFoundingAnswer(this.#founding?.answer(asked) ?? answerWaiting(this.#context, this.#parts.lostDisks, asked));
+  }
+
+  /**
+   * This member has just founded a cluster of itself. That is seldom intended if it listens for
+   * others and was given no founding list.
+   */
+  reportAlone(): void {
+    if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined) return this.#parts.report.onFounded();
+    const { name, clusterId: cluster } = this.#context.identity;
+    const message =
+      "a new cluster of this node alone was founded, since `peer` was given without `bootstrap`: nobody else is a member of it";
+    this.#context.post({ kind: "log", level: "warn", message, fields: { name, cluster } });
+  }
+
+  #startFounding(): void {
+    const { clock } = this.#context.environment;
+    let founded: RecoveredLog | undefined;
+    this.#founding = new Founding({
+      identity: this.#context.identity,
+      clock,
+      random: this.#context.environment.random,
+      electionTimeoutMs: this.#context.options.electionTimeoutMs,
+      ask: (member, question, onAnswer) => {
+        this.#context.transport?.ask?.(member.address, question).then(
+          (answer) =>
+            this.#context.later(() => {
+              this.#parts.links.onUp(member.name);
+              onAnswer(answer, "");
+            }),
+          (error: Error) =>
+            this.#context.later(() => {
+              this.#parts.links.onProblem(member.name, error.message);
+              onAnswer(undefined, error.message);
+            }),
+        );
+      },
+      save: async (identity) => {
+        // An active member must have a log, so the log comes first. An active member without one
+        // has lost it.
+        if (identity.phase === "active") founded = await foundLog(this.#context.storage, identity);
+        await this.#context.storage.saveIdentity(encodeIdentity(identity));
+        this.#parts.onSaved(identity);
+      },
+      onActive: (identity) => {
+        this.#founding = undefined;
+        this.#joiner?.close();
+        this.#parts.report.end();
+        if (this.#context.phase !== "open" || founded === undefined) return;
+        this.#parts.onActive(identity, founded);
+        this.#parts.report.onFounded();
+      },
+      onOther: (name, reason) => this.#parts.report.onOtherCluster(name, reason),
+      onRefused: (name, reason) => this.#parts.report.onLost(name, reason),
+      onLost: (reason) => this.#onLostDisk(reason),
+      onFailed: (error) => this.#context.fail(error),
+    });
+    this.#parts.report.begin(() => this.#founding?.waitsFor() ?? "");
+  }
+
+  /** The other members have a cluster that knows this one with another data directory. */
+  #onLostDisk(reason: string): void {
+    const { incarnation, restored } = this.#context.identity;
+    if (this.#context.options.replacesLostDisk && restored === undefined) return this.#rejoin();
+    const advice =
+      restored === undefined
+        ? `Votes of an empty disk could undo acknowledged writes. Put the old data directory back, or say ifWiped: "replace", and the member joins again with an empty one`
+        : `The backup was restored for a cluster that has begun already. Take an empty directory, and say ifWiped: "replace"`;
+    this.#context.fail(
+      new EngineError("INCOMPATIBLE", `a majority of the members refuses this one: ${reason}. ${advice}`, {
+        what: "incarnation",
+        found: incarnation,
+        supported: "the incarnation that the cluster has recorded",
+      }),
+    );
+  }
+
+  /**
+   * The disk of this member was lost. It takes its own place as a new member (joining.ts). Meanwhile
+   * it still takes part in a founding. So if the disks of all others are lost too, a new cluster
+   * begins.
+   */
+  #rejoin(): void {
+    if (this.#context.phase !== "open" || this.#joiner !== undefined) return;
+    this.#parts.report.end();
+    const { name, memberId } = this.#context.identity;
+    const message = "the disk of this member was lost: it joins its cluster again, as a new member";
+    this.#context.post({ kind: "log", level: "warn", message, fields: { name, member: memberId } });
+    this.#startJoining();
+  }
+
+  #startJoining(): void {
+    if (this.#context.identity.removedFrom !== undefined) {
+      const message = "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";
+      this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#context.identity.name } });
+    }
+    this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, founding }) => {
+      // What is written may make this member active in a new cluster. If it does not, others refuse
+      // this member again, and it joins again.
+      if (this.#founding?.isSaving === true) {
+        this.#joiner = undefined;
+        return;
+      }
+      this.#founding?.close();
+      this.#founding = undefined;
+      const { removedFrom: _, ...joining } = this.#context.identity;
+      const identity: Identity = {
+        ...joining,
+        bootstrap: undefined,
+        clusterId,
+        memberId: id,
+        joinedIndex: index,
+        founding,
+        phase: "active",
+      };
+      // An active member must have a log, so the log comes first.
+      const begin = async (): Promise<void> => {
+        const log = await foundLog(this.#context.storage, identity);
+        await this.#context.storage.saveIdentity(encodeIdentity(identity));
+        if (this.#context.phase === "open") this.#parts.onActive(identity, log);
+      };
+      begin().catch((error: unknown) => this.#context.fail(asEngineError(error)));
+    });
+  }
+}

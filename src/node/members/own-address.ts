@@ -1,0 +1,42 @@
+/** Tells the other members where they reach this one, if it has moved since it last said so. */
+import type { Configuration } from "../../core/raft/configuration.ts";
+import type { Identity, NodeContext } from "../context/node-context.ts";
+import type { PeerListener } from "../context/node-options.ts";
+import type { MemberChanges } from "./member-changes.ts";
+import { advertisedBy } from "./recovery.ts";
+
+/** Calls `save` with the identity that this member has once the others know its address. */
+export function tellOwnAddress(
+  context: NodeContext,
+  { members }: Configuration,
+  changes: MemberChanges,
+  save: (identity: Identity) => void,
+): void {
+  const { identity, options, environment, post } = context;
+  const { peer } = options;
+  if (peer === undefined) return;
+  warnIfMoved(context, peer);
+  const { advertise: peerAddress } = peer;
+  // A cluster of one that listened nowhere has no address.
+  const hasNone = members.some((member) => member.id === identity.memberId && member.peerAddress === "");
+  if (peerAddress === identity.advertised?.address && !hasNone) return;
+  changes.addOwn({ what: "update", id: identity.memberId, peerAddress }, (error) => {
+    if (context.phase !== "open") return;
+    if (error !== undefined) {
+      const fields = { peerAddress, reason: error.message };
+      return post({ kind: "log", level: "warn", message: "the others do not accept the new address of this member", fields });
+    }
+    post({ kind: "log", level: "info", message: "the others know the new address of this member", fields: { peerAddress } });
+    save({ ...context.identity, advertised: advertisedBy(peer, environment) });
+  });
+}
+
+/** The address that the options name was one of this machine the last time, and is none now. */
+function warnIfMoved({ identity: { advertised, name }, environment, post }: NodeContext, peer: PeerListener): void {
+  if (peer.advertise !== advertised?.address || !advertised.isOwn || advertisedBy(peer, environment).isOwn) return;
+  const message =
+    "this machine does not have the address any more at which the others look for this member: " +
+    "say where they reach it (peer.advertise), and it tells them";
+  const has = environment.machineAddresses?.().join(", ") ?? "";
+  post({ kind: "log", level: "warn", message, fields: { name, peerAddress: peer.advertise, has } });
+}
