@@ -116,18 +116,21 @@ export function build() {
 }
 
 /**
- * Returns the compiled tests in two groups. Tests that run real processes are a group of their own.
- * They kill processes and measure times, so nothing else may run beside them.
+ * Returns the compiled tests in three groups. Tests that run real processes measure times, so
+ * nothing may take the processors from them. Simulations run in virtual time, so it does not matter
+ * how slowly they run.
  */
 export function testFiles(filters) {
   const files = [...filesUnder(path.join(root, "dist"))]
     .filter((file) => file.endsWith(".test.js"))
     .filter((file) => filters.length === 0 || filters.some((filter) => file.includes(filter)))
     .toSorted((a, b) => (a < b ? -1 : 1));
-  return {
-    ordinary: files.filter((file) => !file.endsWith(".process.test.js")),
-    process: files.filter((file) => file.endsWith(".process.test.js")),
-  };
+  const groups = { ordinary: [], process: [], simulated: [] };
+  for (const file of files) {
+    const isSimulated = path.basename(file).startsWith("simulation.");
+    groups[file.endsWith(".process.test.js") ? "process" : isSimulated ? "simulated" : "ordinary"].push(file);
+  }
+  return groups;
 }
 
 /**

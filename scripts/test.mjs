@@ -1,10 +1,19 @@
 // Runs the compiled tests, and counts them. The last line on standard output is "N passed, N
 // failed".
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { constants, setPriority } from "node:os";
 import { run } from "node:test";
 import path from "node:path";
+import { fileURLToPath } from "node:url";
 import { root, testFiles } from "./prepare.mjs";
 
 const FILE_MINUTES_MAX = 10;
+/** Simulations get only the processor time that the other tests leave. */
+const SIMULATION_MINUTES_MAX = 25;
+const THIS_FILE = fileURLToPath(import.meta.url);
+
+const noTotals = () => ({ passed: 0, failed: 0, skipped: 0, failures: [] });
 
 /** Returns the text of the test's own error, without the error that the runner wraps around it. */
 function describe(error) {
@@ -15,7 +24,7 @@ function describe(error) {
 /**
  * Runs test files with node:test. Prints each failure at once, and a line for each file at its end.
  */
-async function runFiles(files, concurrency, totals) {
+async function runFiles(files, concurrency, totals, minutesMax = FILE_MINUTES_MAX) {
   if (files.length === 0) return;
   const perFile = new Map();
   const of = (file) => {
@@ -24,7 +33,7 @@ async function runFiles(files, concurrency, totals) {
     return counts;
   };
   const name = (file) => path.relative(path.join(root, "dist"), file ?? "").replace(/\.test\.js$/, "");
-  const stream = run({ files, concurrency, timeout: FILE_MINUTES_MAX * 60_000 });
+  const stream = run({ files, concurrency, timeout: minutesMax * 60_000 });
   const onResult = (data, outcome) => {
     const isFile = files.includes(path.resolve(root, data.name));
     const isSuite = data.details?.type === "suite";
@@ -73,14 +82,29 @@ async function runFiles(files, concurrency, totals) {
   finish();
 }
 
+/**
+ * Runs files in a process with the lowest priority. Most other tests wait for timers and sockets
+ * half of their time, and these files use that time.
+ */
+async function runInBackground(files, totals) {
+  if (files.length === 0) return;
+  let theirs = { ...noTotals(), failed: 1, failures: ["the simulations ended without a count"] };
+  const child = fork(THIS_FILE, files).on("message", (message) => (theirs = message));
+  await once(child, "close");
+  for (const outcome of ["passed", "failed", "skipped"]) totals[outcome] += theirs[outcome];
+  totals.failures.push(...theirs.failures);
+}
+
 export async function test(filters, { concurrency }) {
   // Another test runner may have set this. With it, node:test would do nothing.
   delete process.env.NODE_TEST_CONTEXT;
   const files = testFiles(filters);
-  const totals = { passed: 0, failed: 0, skipped: 0, failures: [] };
-  process.stdout.write(`Node ${process.version}, ${files.ordinary.length + files.process.length} test files\n`);
+  const totals = noTotals();
+  process.stdout.write(`Node ${process.version}, ${Object.values(files).flat().length} test files\n`);
+  const simulating = runInBackground(files.simulated, totals);
   await runFiles(files.ordinary, concurrency, totals);
   await runFiles(files.process, 1, totals);
+  await simulating;
   if (totals.passed + totals.failed === 0) {
     process.stdout.write("no test was found\n");
     totals.failed += 1;
@@ -89,4 +113,12 @@ export async function test(filters, { concurrency }) {
   if (totals.skipped > 0) process.stdout.write(`${totals.skipped} skipped\n`);
   process.stdout.write(`${totals.passed} passed, ${totals.failed} failed\n`);
   return totals.failed === 0 ? 0 : 1;
+}
+
+// This is the process of runInBackground().
+if (process.argv[1] === THIS_FILE) {
+  setPriority(constants.priority.PRIORITY_LOW);
+  const totals = noTotals();
+  await runFiles(process.argv.slice(2), 1, totals, SIMULATION_MINUTES_MAX);
+  process.send(totals);
 }
