@@ -9,19 +9,19 @@
  */
 
 /**
- * Returns a promise that rejects with `error`, whose stack then names the functions that await the
+ * Returns a promise that rejects with `reason`, whose stack then names the functions that await the
  * promise. Write `resolve(failure(error))` in the place of `reject(error)`. The error is changed, so
  * each caller needs its own.
  */
-export function failure(error: Error): PromiseLike<never> {
+export function failure(reason: Error): PromiseLike<never> {
   // A promise that has settled already ignores this object. A real promise would reject unhandled.
   // oxlint-disable-next-line unicorn/no-thenable -- see above
-  return { then: (resolve, reject) => failedCall(error).then(resolve, reject) };
+  return { then: (resolve, reject) => failedCall(reason).then(resolve, reject) };
 }
 
-async function failedCall(error: Error): Promise<never> {
+async function failedCall(reason: Error): Promise<never> {
   // The chain is complete only after this function has returned its promise.
   await Promise.resolve();
-  Error.captureStackTrace(error);
-  throw error;
+  Error.captureStackTrace(reason);
+  throw reason;
 }

@@ -25,7 +25,7 @@ interface SchemaIssue {
   readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
 }
 
-export interface CollectionOptions<In, Out> {
+export interface CollectionOptions<In = unknown, Out = In> {
   /** A schema of zod, valibot, arktype or another library with Standard Schema. */
   readonly schema: DocumentSchema<In, Out>;
   /** Turns documents into bytes and back. The default is JSON. */

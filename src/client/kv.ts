@@ -32,7 +32,8 @@ export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /**
    * The deadline of the whole call, with waiting, new attempts and failovers. The default is the
-   * engine's `timeoutMs`, which is 5,000. Infinity waits for ever.
+   * engine's `timeoutMs`, which is 5,000. Infinity waits for ever. If there has been no majority
+   * for longer than this already, a call that needs one rejects at once with UNAVAILABLE.
    */
   readonly timeoutMs?: number | undefined;
 }
@@ -53,8 +54,8 @@ export interface ReadOptions extends CallOptions {
   /**
    * Only with "eventual". The answer contains every write that was acknowledged at least this many
    * milliseconds before the call. If the node has not heard from a majority recently enough, it
-   * asks one first. It rejects with TIMEOUT if none answers. Without this option the answer may be
-   * of any age.
+   * asks one first. It rejects with TIMEOUT or UNAVAILABLE if none answers. Without this option the
+   * answer may be of any age.
    */
   readonly stalenessMsMax?: number | undefined;
 }

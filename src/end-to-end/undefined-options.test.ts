@@ -15,9 +15,11 @@ import {
   EngineError,
   type CallOptions,
   type CloseOptions,
+  type CollectionOptions,
   type DeleteOptions,
   type EngineOptions,
   type HistoryOptions,
+  type IncrementOptions,
   type LeaseOptions,
   type PeerOptions,
   type PutOptions,
@@ -28,6 +30,7 @@ import {
   type TlsOptions,
   type WatchOptions,
 } from "d-engine";
+import { z } from "zod";
 import { RaftNode, type RaftNodeOptions } from "d-engine/raft";
 import { serve, type ServeOptions, type ServerTlsOptions } from "d-engine/server";
 import { openDiskStorage, openSegmentRecordStore, type DiskStorageOptions, type SegmentRecordStoreOptions } from "d-engine/storage";
@@ -133,6 +136,12 @@ test("an engine and its calls ignore undefined options", async () => {
     assert.equal((await engine.get("a", read))?.text(), "1");
     assert.equal((await engine.range({ all: true }, range)).count, 1);
     assert.ok((await engine.lease({ ...lease, ttlMs: 10_000 })).remainingMs() > 0);
+    const increment: Undefined<IncrementOptions> = { ...call, lease: undefined, ttlMs: undefined };
+    assert.equal(await engine.increment("n", undefined, increment), 1);
+    const collection: Undefined<CollectionOptions> = { codec: undefined, prefix: undefined };
+    const numbers = engine.collection("numbers", { ...collection, schema: z.number() });
+    await numbers.update("a", () => 1, put);
+    assert.equal((await numbers.view(call)).size, 1);
     const watching = engine.watch("b", watch);
     await watching.ready();
     await watching.close();

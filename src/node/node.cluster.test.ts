@@ -14,6 +14,9 @@ import { ELSEWHERE_TLS, MEMBER_TLS } from "../transport/test/certificates.ts";
 import { decodeIdentity, encodeIdentity } from "./members/identity.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
+/** Which of the two codes a call gets depends on how long its node has been without a majority. */
+const NO_MAJORITY = { code: /^(TIMEOUT|UNAVAILABLE)$/, message: /no (leader|majority)/ };
+
 const names = ["n1", "n2", "n3"];
 
 test("three members found a cluster, and each serves every call", async () => {
@@ -184,7 +187,7 @@ test("a member whose disk was wiped is refused when it returns under its old nam
     assert.equal(first.state.kind, "starting");
     // Two of three members have lost their disks. The third must not serve, because it cannot know
     // whether its data are complete.
-    await assert.rejects(engines[1]!.put("c", "3", { timeoutMs: 1_000 }), { code: "TIMEOUT" });
+    await assert.rejects(engines[1]!.put("c", "3", { timeoutMs: 1_000 }), NO_MAJORITY);
   } finally {
     await cluster.end();
   }
@@ -231,7 +234,7 @@ test("a member with its directory of an earlier cluster is refused by the new on
     while (saidBy("n1") === "" || !answer.test(saidBy("n3"))) await new Promise((resolve) => setTimeout(resolve, 20));
     assert.match(saidBy("n1"), new RegExp(`member of the cluster ${old[0]}`));
     await engines[0]!.put("b", "2");
-    await assert.rejects(third.get("a", { timeoutMs: 500 }), { code: "TIMEOUT" });
+    await assert.rejects(third.get("a", { timeoutMs: 500 }), NO_MAJORITY);
     assert.equal(third.state.kind, "noQuorum");
   } finally {
     await cluster.end();
@@ -368,7 +371,7 @@ test("members use TLS with certificates on both sides, and a member with a forei
     assert.equal((await n2!.get("a"))?.modRevision, revision);
     await cluster.close("n3");
     const stranger = await cluster.open("n3", peer("n3", ELSEWHERE_TLS));
-    await assert.rejects(stranger.get("a", { timeoutMs: 1_000 }), { code: "TIMEOUT" });
+    await assert.rejects(stranger.get("a", { timeoutMs: 1_000 }), NO_MAJORITY);
     assert.equal((await n1!.put("a", "the two go on")).revision, revision + 1);
   } finally {
     await cluster.end();

@@ -324,7 +324,9 @@ class Simulation {
   #checkAnswered(): void {
     const { timeoutMs } = this.#plan.workload;
     const isLate = ({ error, node, call }: Operation): boolean =>
-      error === "TIMEOUT" && !this.#nemesis.filled.has(node.split("#", 1)[0]!) && !this.#nemesis.hasSeenFailure(call, call + timeoutMs);
+      (error === "TIMEOUT" || error === "UNAVAILABLE") &&
+      !this.#nemesis.filled.has(node.split("#", 1)[0]!) &&
+      !this.#nemesis.hasSeenFailure(call, call + timeoutMs);
     const late = this.#workload.operations.find(isLate);
     if (late !== undefined) throw new CheckFailure("answered", `a call had no answer in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
   }

@@ -142,13 +142,17 @@ test("what could cost the cluster its majority is refused, and nothing is change
     log: ({ message, fields }) => records.push(`${message} ${fields["problem"]}`),
   });
   const lost = `b at ${addresses.b}: nobody listens there (ECONNREFUSED)`;
-  await until(() => alone.health().reasons.includes(lost));
-  assert.deepEqual(alone.health().reasons, ["noQuorum", lost]);
   const message = (said: string): RegExp =>
-    new RegExp(`^${said} within 300 ms.*\\. There is no connection to b at ${addresses.b}: nobody listens`);
-  await assert.rejects(alone.waitReady({ timeoutMs: 300 }), { code: "TIMEOUT", message: message("no leader was ready") });
-  await assert.rejects(alone.put("k", "v", { timeoutMs: 300 }), { code: "TIMEOUT", message: message("no leader took the write") });
-  await assert.rejects(alone.get("k", { timeoutMs: 300 }), { code: "TIMEOUT", message: message("no (leader|majority) answered") });
+    new RegExp(`^${said} \\d+ ms.*\\. There is no connection to b at ${addresses.b}: nobody listens`);
+  const timedOut = (said: string): object => ({ code: "TIMEOUT", message: message(`${said} within`) });
+  await Promise.all([
+    assert.rejects(alone.waitReady({ timeoutMs: 2_000 }), timedOut("no leader was ready")),
+    assert.rejects(alone.put("k", "v", { timeoutMs: 2_000 }), timedOut("no leader took the write")),
+    assert.rejects(alone.get("k", { timeoutMs: 2_000 }), timedOut("no (leader|majority) answered")),
+  ]);
+  assert.deepEqual(alone.health().reasons, ["noQuorum", lost]);
+  const unavailable = { code: "UNAVAILABLE", message: message("there has been no majority for") };
+  await assert.rejects(alone.get("k", { timeoutMs: 300 }), unavailable);
   await until(() => records.includes("there is no connection to another member nobody listens there (ECONNREFUSED)"));
 });
 

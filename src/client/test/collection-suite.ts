@@ -75,6 +75,10 @@ export const collectionSuite: readonly ClientCase[] = [
       const schema = z.object({ serial: z.number().default(() => ++serials), note: z.string().optional() });
       await client.collection("orders", { schema }).put("a", { note: undefined, secret: "x" } as { note: undefined });
       assert.equal((await client.get("orders/a"))?.text(), '{"serial":1}');
+      const texts = client.collection("texts", { schema: v.pipe(v.string(), v.transform(Number)) });
+      // @ts-expect-error A collection takes the input of its schema.
+      await assert.rejects(texts.put("a", 1), code("INVALID_VALUE"));
+      assert.equal((await texts.update("a", () => "7"))?.value.toFixed(1), "7.0");
       const doubled = client.collection("doubled", { schema: z.number().transform((n) => Promise.resolve(2 * n)) });
       await doubled.put("a", 2);
       assert.equal((await doubled.get("a"))?.value, 4);

@@ -8,7 +8,7 @@ import type { KeyValue } from "../../kv.ts";
 import type { WatchBatch } from "../../watch.ts";
 import type { KeyPrefix } from "./key-prefix.ts";
 
-type Codec = NonNullable<CollectionOptions<unknown, unknown>["codec"]>;
+type Codec = NonNullable<CollectionOptions["codec"]>;
 type Verdict<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
 
 /** A stored document, or what is wrong with it. */
