@@ -596,12 +596,7 @@ export class Node {
         this.#transfers.add(call, now);
         this.#expireBy(now + call.timeoutMs);
       },
-      changeMember: (call, now) => {
-        const { change } = call;
-        const isUpgrade = change.what === "finishUpgrade" && change.featureLevel === 0;
-        this.#changes.add(isUpgrade ? { ...call, change: { ...change, featureLevel: this.#levels.state().newest } } : call, now);
-        this.#expireBy(now + call.timeoutMs);
-      },
+      changeMember: (call, now) => this.#addChange(call, now),
       announce: ({ clientAddresses }) => this.#addresses.announce(clientAddresses),
       renewLinks: ({ tls }) => this.#renewLinks(tls),
       certificates: ({ certificates }) => {
@@ -646,6 +641,22 @@ export class Node {
   ): void {
     this.#proposals.add(write, now);
     this.#expireBy(now + write.timeoutMs);
+  }
+
+  /**
+   * A change is done when this member's configuration agrees with it, and an old one may do so by
+   * chance. So a linearizable read comes first. A member that has moved or has wrong data cannot read.
+   */
+  #addChange(call: ToNode & { readonly kind: "changeMember" }, now: number): void {
+    const { change } = call;
+    const add = (): void => {
+      const isUpgrade = change.what === "finishUpgrade" && change.featureLevel === 0;
+      this.#changes.add(isUpgrade ? { ...call, change: { ...change, featureLevel: this.#levels.state().newest } } : call, now);
+      this.#expireBy(now + call.timeoutMs);
+      this.#wake();
+    };
+    if (change.what === "repair" || (change.what === "update" && change.id === this.#identity.memberId)) add();
+    else this.#addRead({ ...call, consistency: "linearizable", minRevision: 0 }, now, add);
   }
 
   #writeOwn(write: OwnWrite): void {

@@ -225,13 +225,13 @@ test("a change of members waits for a leader, and the node does not run all that
   cluster.crash(other);
   cluster.crash(third);
   await until(cluster, () => one.engine!.leader() === undefined);
-  const removed = outcomeOf(
-    cluster,
-    one.engine!.cluster.remove(other.memberId, { timeoutMs: 5_000 }).then(() => {}),
-  );
-  const outcome = await removed;
-  assert.ok(EngineError.is(outcome, "TIMEOUT"), String(outcome));
-  assert.deepEqual([outcome.details.waitedFor, outcome.mayHaveApplied], ["leader", false]);
+  // A removal begins with a read, which waits for a majority.
+  for (const what of ["remove", "repair"] as const) {
+    const changed = one.engine!.cluster[what](other.memberId, { timeoutMs: what === "remove" ? 2_000 : 5_000 }).then(() => {});
+    const outcome = await outcomeOf(cluster, changed);
+    assert.ok(EngineError.is(outcome, "TIMEOUT"), String(outcome));
+    assert.deepEqual([outcome.details.waitedFor, outcome.mayHaveApplied], [what === "remove" ? "quorum" : "leader", false]);
+  }
 });
 
 test("a node becomes the member that was added for its address, also if the leader is lost meanwhile", async () => {

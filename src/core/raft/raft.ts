@@ -545,6 +545,16 @@ export class Raft {
     return { id, matchIndex, nextIndex, state, active: wasHeardLately(this.#state, progress) };
   }
 
+  /** The last round of heartbeats that this member has sent. */
+  get round(): number {
+    return this.#state.round;
+  }
+
+  /** Tells whether the member is this leader, or has answered a later round of its heartbeats. */
+  hasAnsweredAfter(id: MemberId, round: number): boolean {
+    return id === this.id || (this.#state.progress.get(id)?.roundConfirmed ?? 0) > round;
+  }
+
   /** Returns the reading of the lease clock that an entry proposed now would carry. */
   leaseClock(): number {
     return this.#state.leaseClock.now(this.#state.now);

@@ -28,6 +28,7 @@ import type { CallId } from "../context/boundary.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, TurnPart } from "../context/node-part.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
+import { RollCalls } from "./roll-calls.ts";
 import {
   decodeChangeMember,
   decodeChangeRefused,
@@ -72,6 +73,7 @@ interface PendingChange {
 export class MemberChanges implements TurnPart, PendingCalls {
   readonly #context: NodeContext;
   readonly #levels: FeatureLevels;
+  readonly #rollCalls: RollCalls;
   readonly #pending = new Map<CallId, PendingChange>();
   readonly #repair: (raft: Raft) => boolean;
   readonly #placeOf: (id: MemberId) => string | undefined;
@@ -89,6 +91,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
     },
   ) {
     this.#context = context;
+    this.#rollCalls = new RollCalls(context);
     this.#levels = parts.levels;
     this.#repair = parts.repair;
     this.#placeOf = parts.placeOf;
@@ -122,7 +125,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
   }
 
   poll(raft: Raft, now: number): void {
-    if (raft.role === "leader") promoteLearners(raft);
+    if (raft.role === "leader") promoteLearners(raft, this.#rollCalls);
     for (const [call, pending] of this.#pending) {
       if (isSettled(raft) && isFulfilled(raft.configuration, pending.change)) {
         this.#done(call);
@@ -193,7 +196,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
   #propose(raft: Raft, change: ClusterChange): string | undefined {
     if (!raft.ready || !isSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
     if (change.what === "update") return this.#proposeAddress(raft, change);
-    return change.what === "finishUpgrade" ? this.#levels.propose(raft, change.featureLevel) : propose(raft, change);
+    return change.what === "finishUpgrade" ? this.#levels.propose(raft, change.featureLevel) : propose(raft, change, this.#rollCalls);
   }
 
   /**
@@ -287,7 +290,7 @@ function isFulfilled({ incoming, learners, members, featureLevel }: Configuratio
  * Proposes the change on a leader that has no other one under way. Returns why it is refused, or
  * undefined if it is not, or must wait.
  */
-function propose(raft: Raft, change: Exclude<MemberChange, { readonly what: "update" }>): string | undefined {
+function propose(raft: Raft, change: Exclude<MemberChange, { readonly what: "update" }>, rollCalls: RollCalls): string | undefined {
   const { configuration } = raft;
   const { what, id } = change;
   // The member itself is asked.
@@ -301,6 +304,7 @@ function propose(raft: Raft, change: Exclude<MemberChange, { readonly what: "upd
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `the learner ${promoted} has not caught up`;
   const reached = next.voters.filter((voter) => isActive(raft, voter)).length;
   if (2 * reached <= next.voters.length) return `only ${reached} of the ${next.voters.length} voters that would remain can be reached`;
+  if (!rollCalls.isAnswered(raft, next.voters)) return undefined;
   // A leader that leaves first gives leadership away. Otherwise the others would wait for an
   // election. The request is repeated, and then the new leader proposes the change.
   const hasMoved = (): boolean => raft.proposalRefusal() === "transferring" || raft.transferLeadership(undefined) === undefined;
@@ -378,7 +382,7 @@ export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
  * acknowledgements. So it happens only if an operator wants it. A learner with the name of a voter
  * replaces that one, whose disk is lost.
  */
-function promoteLearners(raft: Raft): void {
+function promoteLearners(raft: Raft, rollCalls: RollCalls): void {
   const { learners, incoming, members } = raft.configuration;
   if (learners.length === 0 || !raft.ready || !isSettled(raft)) return;
   const ready: MemberId[] = [];
@@ -387,7 +391,7 @@ function promoteLearners(raft: Raft): void {
     const lost = members.find((member) => member.name === name && member.id !== by);
     if (lost === undefined) {
       if (promotable && isAdded === true) {
-        propose(raft, { what: "promote", id: by });
+        propose(raft, { what: "promote", id: by }, rollCalls);
         return;
       }
       if (promotable) ready.push(by);

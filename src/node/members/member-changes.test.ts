@@ -1,0 +1,37 @@
+/** Tests changes of members that are asked for while a member knows too little to judge them. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createTestCluster } from "../../testing/test-cluster.ts";
+
+test("a new leader does not count on its dead predecessor when it is asked to remove a voter", async (t) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  t.after(() => cluster.close());
+  await cluster.crash((await cluster.leader()).name);
+  const leader = await cluster.leader();
+  const other = cluster.engines.find((one) => one !== leader)!;
+  await assert.rejects(leader.cluster.remove(other.memberId), { code: "REFUSED", message: /only 1 of the 2 voters/ });
+  await leader.put("k", "v");
+});
+
+test("a voter is not removed right after another one has lost its power", async (t) => {
+  const cluster = await createTestCluster({ seed: 2 });
+  t.after(() => cluster.close());
+  const leader = await cluster.leader();
+  await leader.put("k", "before");
+  const [dead, other] = cluster.engines.filter((one) => one !== leader);
+  await cluster.crash(dead!.name);
+  await assert.rejects(leader.cluster.remove(other!.memberId), { code: "REFUSED", message: /only 1 of the 2 voters/ });
+  await leader.put("k", "after");
+});
+
+test("a member that lags does not take a change for done because its old configuration agrees", async (t) => {
+  const cluster = await createTestCluster({ seed: 3 });
+  t.after(() => cluster.close());
+  const leader = await cluster.leader();
+  const lagging = cluster.engines.find((one) => one !== leader)!;
+  await lagging.put("k", "v");
+  cluster.link(leader.name, lagging.name, { delayMs: 300 });
+  const added = await leader.cluster.add({ peerAddress: "n9:2380" });
+  await lagging.cluster.remove(added.id);
+  assert.equal((await leader.members()).members.length, 3);
+});
