@@ -69,14 +69,19 @@ function sendTimeoutNow(state: RaftState, to: MemberId): void {
 
 /**
  * Returns the voter with the longest log among those that the leader has heard from within an
- * election timeout.
+ * election timeout. Those come last that it probes, as it does after their links have broken.
  */
 function furthest(state: RaftState): Progress | undefined {
   let best: Progress | undefined;
   for (const progress of state.progress.values()) {
     if (!isTransferTarget(state.configuration, progress.id)) continue;
     if (progress.heardAt + state.timing.electionTimeoutMs <= state.now) continue;
-    if (best === undefined || progress.matchIndex > best.matchIndex) best = progress;
+    if (best === undefined || isFurther(progress, best)) best = progress;
   }
   return best;
+}
+
+function isFurther(one: Progress, other: Progress): boolean {
+  const isReached = one.state === "replicate";
+  return isReached === (other.state === "replicate") ? one.matchIndex > other.matchIndex : isReached;
 }
