@@ -5,6 +5,7 @@
  * The caller has made sure that the message is of the current term and comes from the leader of
  * that term. The answers made here leave only when the entries are on this member's disk.
  */
+import { MEMBERS_LEVEL } from "../levels.ts";
 import type { Configuration } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";
@@ -14,6 +15,7 @@ import type { RaftState } from "./state.ts";
 /** Takes the entries of a message, or refuses them. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {
   if (!isWellFormedAppend(message)) return;
+  state.offeredIndex = message.commitIndex;
   if (message.prevLogIndex < state.commitIndex) onCommittedBefore(state, message);
   else takeFrom(state, message);
 }
@@ -57,12 +59,21 @@ function takeFrom(state: RaftState, message: AppendEntries): void {
  * higher than what the leader knows this log to hold. A heartbeat with round 0 asks for no answer.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
-  state.catchUpIndex ??= message.leaderCommitIndex;
+  state.catchUpIndex ??= leaderCommitOf(state, message);
   if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot)
     state.commitTo(Math.min(message.commitIndex, state.log.lastIndex));
   if (Number.isSafeInteger(message.clockMs)) state.leaseClock.onHeard(message.clockMs, state.now);
   if (message.round === 0) return;
   state.send({ kind: "HeartbeatReply", from: state.id, to: message.from, term: state.term, round: message.round });
+}
+
+/**
+ * Returns all that is committed, if it is known. A heartbeat of level 1 does not tell it. But on
+ * each new link, a leader sends an append or offers a snapshot.
+ */
+function leaderCommitOf({ configuration, offeredIndex }: RaftState, { leaderCommitIndex }: Heartbeat): number | undefined {
+  if (configuration.featureLevel >= MEMBERS_LEVEL) return leaderCommitIndex;
+  return offeredIndex === undefined ? undefined : Math.max(offeredIndex, leaderCommitIndex);
 }
 
 /**

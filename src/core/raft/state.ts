@@ -74,6 +74,8 @@ export class RaftState {
    * What was committed when this follower found its leader. Undefined until the leader has said it.
    */
   catchUpIndex: number | undefined;
+  /** What was committed, as the last append or offer of a snapshot has said. */
+  offeredIndex: number | undefined;
 
   /** A snapshot that the leader offers and that is ahead of this member. */
   pendingSnapshot: SnapshotMeta | undefined;
