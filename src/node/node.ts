@@ -33,7 +33,7 @@ import { encodeIdentity } from "./members/identity.ts";
 import type { Identity, NodeContext, LifePhase } from "./context/node-context.ts";
 import { Inbox, type PeerFrame } from "./context/inbox.ts";
 import { inspect } from "./inspection.ts";
-import { FeatureLevels } from "./members/feature-levels.ts";
+import { FeatureLevels, levelOfEntries } from "./members/feature-levels.ts";
 import { FoundingReport } from "./members/founding-report.ts";
 import { JoinRequests } from "./members/joining.ts";
 import { LinkProblems } from "./members/link-problems.ts";
@@ -229,6 +229,7 @@ export class Node {
       stored: opened.stored,
       isBetweenEntries: () => this.#applier!.isBetweenEntries,
       install: (restored, meta) => this.#install(restored, meta),
+      isTooNew: (from, level) => this.#levels.isTooNew(from, level),
       hasFullDisk: (id) => this.#fullMembers.hasFullDisk(id),
     });
     this.#output = new RaftOutput({ context: this.#context, reads: this.#reads, snapshots: this.#snapshots });
@@ -422,10 +423,7 @@ export class Node {
         if (this.#proposals.onApplied(header, results)) return;
         if (call !== undefined && !this.#ownWrites.done(call, results)) this.#outbox.push({ kind: "written", call, results });
       },
-      onConfiguration: () => {
-        this.#admission.setPeers();
-        this.#links.refresh();
-      },
+      onConfiguration: () => this.#onConfiguration(),
       onApplied: () => this.#reads.onApplied(),
       wake: () => this.#wake(),
     });
@@ -561,7 +559,7 @@ export class Node {
     if (raft === undefined) return;
     if (type < FRAME_FORWARD) {
       const message = decodeRaftMessage(bytes, { from, to: this.#identity.memberId });
-      if (message === undefined || this.#levels.isTooNew(message)) return;
+      if (message === undefined || this.#levels.isTooNew(from, levelOfEntries(message))) return;
       if (this.#fullDisk.takes(message)) raft.step(message);
       return;
     }
@@ -682,6 +680,12 @@ export class Node {
     });
   }
 
+  /** An entry or a snapshot has brought a configuration. */
+  #onConfiguration(): void {
+    this.#admission.setPeers();
+    this.#links.refresh();
+  }
+
   /** A snapshot replaces the state as a whole. */
   #install(restored: StateRestoring, meta: SnapshotMeta): void {
     this.#state.replace(restored, meta);
@@ -689,6 +693,7 @@ export class Node {
     this.#onDataJudged(true);
     this.#applier!.onStateReplaced();
     this.#proposals.onStateReplaced();
+    this.#onConfiguration();
     this.#publish();
   }
 

@@ -207,7 +207,11 @@ export class Admission implements TurnPart {
   }
 
   setPeers(): void {
-    this.#context.transport?.setPeers(this.#peers());
+    const peers = this.#peers();
+    // The level may have risen since a member was let in. Its links end, so that it is judged anew.
+    const fitting = peers.filter(({ id }) => !this.#hellos.has(id) || this.#levels.judge(this.#hellos.get(id)!) === undefined);
+    if (fitting.length < peers.length) this.#context.transport?.setPeers(fitting);
+    this.#context.transport?.setPeers(peers);
   }
 
   #peers(): readonly PeerAddress[] {

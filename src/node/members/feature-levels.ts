@@ -10,7 +10,7 @@
  *   1. A is started again with the older version, just when the leader B proposes the new level. B
  *      refuses the hello of A.
  *   2. C has let A in before it heard of the new level, and C leads then. C sends A an entry that is
- *      too new. A stops before the entry is on its disk.
+ *      too new. A drops it. When the level is committed, B and C end their links to A, and refuse it.
  */
 import { FEATURE_LEVEL, featureLevelOf, MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
@@ -34,6 +34,11 @@ const REFUSAL_MS = 6_000;
 export function tooOld(wanted: number, known: number): string {
   const { since } = featureLevelOf(wanted);
   return `the cluster has feature level ${wanted}, which needs d-engine ${since} or later; this program knows only level ${known}`;
+}
+
+/** Returns the highest level of the entries in a message. */
+export function levelOfEntries(message: Message): number {
+  return message.kind === "AppendEntries" ? (message.entries.at(-1)?.featureLevel ?? 1) : 1;
 }
 
 /** Each node has one. */
@@ -78,11 +83,13 @@ export class FeatureLevels implements TurnPart {
     fail(new EngineError("INCOMPATIBLE", `a majority of the members refuses this one: ${reason.slice(REFUSAL.length)}`, details));
   }
 
-  /** Stops this member if a message has entries that it does not know. Returns true then. */
-  isTooNew(message: Message): boolean {
-    const found = message.kind === "AppendEntries" ? (message.entries.at(-1)?.featureLevel ?? 1) : 1;
+  /** Tells whether what a peer sends at this level must be dropped. One peer's word stops nobody. */
+  isTooNew(peer: MemberId, found: number): boolean {
     if (found <= FEATURE_LEVEL) return false;
-    this.#context.fail(newerFeatureLevel("the log of the leader", { found }));
+    const { message: reason } = newerFeatureLevel(`what member ${peer} sends`, { found });
+    const message = "this member drops data that are too new for it";
+    if (!this.#refusedAt.has(peer)) this.#context.post({ kind: "log", level: "error", message, fields: { reason } });
+    this.#refusedAt.set(peer, this.#context.environment.clock.now());
     return true;
   }
 

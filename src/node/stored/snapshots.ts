@@ -8,13 +8,11 @@
  * - A follower receives such a state from its leader. During that time it writes no copy of its
  *   present state.
  */
-import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { ImageWriter } from "../../storage/image.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import { newerFeatureLevel } from "../../storage/storage-failure.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
@@ -47,6 +45,8 @@ export interface SnapshotsOptions {
   readonly stored: StoredSoFar | undefined;
   /** Tells whether a member has said that its disk is full. It takes no snapshot then. */
   hasFullDisk(id: MemberId): boolean;
+  /** Tells whether what a member sends at this feature level must be dropped. */
+  isTooNew(from: MemberId, level: number): boolean;
   /** Returns true if the applier has finished one entry and has not begun the next. */
   isBetweenEntries(): boolean;
   /**
@@ -64,6 +64,7 @@ export class Snapshots implements TurnPart {
   readonly #isBetweenEntries: () => boolean;
   readonly #install: (restored: StateRestoring, meta: SnapshotMeta) => void;
   readonly #hasFullDisk: (id: MemberId) => boolean;
+  readonly #isTooNew: SnapshotsOptions["isTooNew"];
   /** Members that need a snapshot and are not offered one now. */
   readonly #waiting = new Set<MemberId>();
   /** Members that did not take the last snapshot, and when they are offered the next one. */
@@ -77,7 +78,8 @@ export class Snapshots implements TurnPart {
   /** The time at which a sender must go on at the latest. */
   #sendAt = Number.POSITIVE_INFINITY;
 
-  constructor({ context, stored, isBetweenEntries, install, hasFullDisk }: SnapshotsOptions) {
+  constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew }: SnapshotsOptions) {
+    this.#isTooNew = isTooNew;
     this.#hasFullDisk = hasFullDisk;
     this.#context = context;
     const { storage, options, state } = context;
@@ -318,10 +320,8 @@ export class Snapshots implements TurnPart {
   }
   onBegin(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const begin = decodeSnapshotBegin(frame);
-    if (begin === undefined) return;
-    const { identity, state, storage, send, later, fail } = this.#context;
-    const { featureLevel: found } = begin.meta.configuration;
-    if (found > FEATURE_LEVEL) return fail(newerFeatureLevel("the snapshot of the leader", { found }));
+    if (begin === undefined || this.#isTooNew(from, begin.meta.configuration.featureLevel)) return;
+    const { identity, state, storage, send, later } = this.#context;
     raft.step({ kind: "InstallSnapshot", from, to: identity.memberId, term: begin.term, snapshot: begin.meta });
     const wanted =
       raft.pendingSnapshot?.lastIncludedIndex === begin.meta.lastIncludedIndex && raft.leader === from && raft.term === begin.term;
