@@ -137,6 +137,11 @@ export class Proposals implements TurnPart, PendingCalls {
    * harm if they are applied twice.
    */
   #wantsSession = false;
+  /**
+   * Nothing is forwarded until this node has caught up once. It has no session before that, so a
+   * snapshot would hide what has become of its writes.
+   */
+  #hasCaughtUp = false;
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
@@ -377,7 +382,8 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   #forwardAll(raft: Raft, leader: MemberId, now: number): void {
-    if (this.#waiting.length === 0) return;
+    this.#hasCaughtUp ||= raft.hasCaughtUp;
+    if (this.#waiting.length === 0 || !this.#hasCaughtUp) return;
     if (this.#forwardTerm !== raft.term) this.#resetForwarding(raft.term, leader);
     while (this.#waiting.length > 0 && (this.#waiting.hasUrgent || this.#forwardBytes < FORWARDED_BYTES_MAX)) {
       const sequence = this.#waiting.first!;

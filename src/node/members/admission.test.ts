@@ -31,7 +31,7 @@ test("a member that hears of a new member only by a snapshot connects to it", SO
   await n1.cluster.promote(n2.memberId);
   while (raft.termAt(raft.configurationIndex) !== undefined) await n1.put("k", "v".repeat(20_000));
   const n3 = await cluster.open("n3");
-  await n3.get("k");
+  // This write is made before the snapshot has come, and must not fail for it.
   await n3.put("k", "through n1");
   await n1.cluster.moveLeader(n2.memberId);
   await n3.put("k", "through n2", { timeoutMs: 10_000 });
