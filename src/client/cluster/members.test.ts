@@ -67,6 +67,18 @@ test("one node grows to three while it is written to, and goes on without the fi
   assert.equal((await second.get("after"))?.text(), "removal");
 });
 
+test("a founder opens with a list that has grown with its cluster, but not with a list of strangers", async (context) => {
+  const ports = await freePorts(2);
+  const [a, b] = ports.map((port) => `127.0.0.1:${port}`) as [string, string];
+  const own = { name: "a", dataDir: path.join(root, "grown") };
+  const first = await open(context, ports[0]!, { ...own, bootstrap: { a } });
+  await (await open(context, ports[1]!, { name: "b", join: [a] })).put("k", "v", { timeoutMs: 20_000 });
+  await first.close();
+  await assert.rejects(open(context, ports[0]!, { ...own, bootstrap: { a, stranger: b } }), { code: "INCOMPATIBLE" });
+  const again = await open(context, ports[0]!, { ...own, bootstrap: { a, b } });
+  assert.equal((await again.get("k"))?.text(), "v");
+});
+
 test("a node that has not joined yet must still say whom to ask when it opens again", async (context) => {
   const [port] = (await freePorts(1)) as [number];
   const options = { dataDir: path.join(root, "alone"), name: "alone", peer: { listen: `127.0.0.1:${port}` } };

@@ -81,6 +81,8 @@ export function checkIdentity(
     readonly name: string | undefined;
     readonly bootstrap: Readonly<Record<string, string>> | undefined;
     readonly state?: "user" | undefined;
+    /** The names of the members, as far as the log of an active member knows them. */
+    readonly members?: readonly string[] | undefined;
   },
 ): void {
   if (options.state !== identity.state) {
@@ -102,6 +104,9 @@ export function checkIdentity(
   const { bootstrap: asked } = options;
   const { bootstrap: own, state } = identity;
   if (asked === undefined || hasJoined(identity) || (own !== undefined && listDigest(asked, state) === listDigest(own, state))) return;
+  // Lists change as members come, go and move. But if one names only strangers, its author expects
+  // a cluster that this directory will never be a part of.
+  if (options.members?.some((name) => name !== identity.name && Object.hasOwn(asked, name)) === true) return;
   const message =
     own === undefined
       ? "the data directory holds a cluster of one; a `bootstrap` list cannot change who is in it"

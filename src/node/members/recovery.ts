@@ -5,6 +5,7 @@
  * log without an identity. Both are refused.
  */
 import { markOf, type ClockMark } from "../../core/raft/lease-clock.ts";
+import { configurationOf } from "../../core/raft/membership.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { parseMemberPlaces } from "../../host/address.ts";
@@ -31,7 +32,8 @@ export async function recoverMember(
   const isKnown = stored.phase === "active" || options.peer === undefined;
   const identity = isKnown ? stored : { ...stored, advertised: advertisedBy(options.peer, environment) };
   const state = stateKind(options);
-  checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state });
+  const members = identity.phase === "active" && log !== undefined ? memberNames(log) : undefined;
+  checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });
   if (identity.phase === "active") {
     if (log === undefined) throw lost("log", "the member has taken part, and its log is gone");
     return { identity, log };
@@ -53,6 +55,11 @@ export async function recoverMember(
     return { identity: active, log: founded };
   }
   return { identity, log: undefined };
+}
+
+function memberNames({ base, configurationEntries }: RecoveredLog): readonly string[] | undefined {
+  const last = configurationEntries.at(-1);
+  return (last === undefined ? base.configuration : configurationOf(last))?.members.map(({ name }) => name);
 }
 
 /** Returns what the identity says of the address in the options. */
