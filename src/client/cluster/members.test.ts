@@ -430,6 +430,18 @@ const outside = Object.values(networkInterfaces())
   .flat()
   .find((each) => each?.family === "IPv4" && !each.internal)?.address;
 
+test("what others can guess is no join key, even beside a good one", async (context) => {
+  for (const text of [
+    "# This is the join key of our cluster.",
+    "#".repeat(40),
+    "-----BEGIN ENCRYPTED PRIVATE KEY-----",
+    root.padEnd(32, "/"),
+  ]) {
+    const peer = { listen: "127.0.0.1:0", joinKey: [randomUUID(), text] };
+    await assert.rejects(open(context, 0, { peer }), { code: "INVALID_ARGUMENT", message: /joinKey/ });
+  }
+});
+
 test("beyond loopback a node joins with the join key, and not without it", async (context) => {
   if (outside === undefined) return context.skip("this machine has no address beside loopback");
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
@@ -445,7 +457,7 @@ test("beyond loopback a node joins with the join key, and not without it", async
   const logs: LogRecord[] = [];
   await open(context, p3, { join, peer: peer(p3, randomUUID()), log: (record) => logs.push(record) });
   await until(() => JSON.stringify(logs).includes("join key"));
-  const second = await open(context, p2, { join, peer: peer(p2, joinKey) });
+  const second = await open(context, p2, { join, peer: peer(p2, `${joinKey}\n`) });
   assert.equal((await second.get("k"))?.text(), "v");
   assert.equal(await roles(first), "learner voter");
 });

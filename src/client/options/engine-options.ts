@@ -1,6 +1,6 @@
 /** The options of Engine.open: their types, their checks and their defaults. */
 import { SNAPSHOT_LOG_BYTES } from "../../node/stored/snapshots.ts";
-import { readFileSync, statSync, type Stats } from "node:fs";
+import { existsSync, readFileSync, statSync, type Stats } from "node:fs";
 import { hostname } from "node:os";
 import { resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -525,9 +525,11 @@ const JOIN_KEY_LENGTH_MIN = 32;
 function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
   if (joinKey === undefined) return undefined;
   if (tls !== undefined) throw invalidArgument("peer.joinKey", "it takes the place of certificates: give only one of the two");
-  const joinKeys = [joinKey].flat();
-  if (joinKeys.length > 0 && joinKeys.every((key) => typeof key === "string" && key.length >= JOIN_KEY_LENGTH_MIN)) return { joinKeys };
-  const reason = `it must be a random text of at least ${JOIN_KEY_LENGTH_MIN} characters; \`openssl rand -hex 32\` makes one`;
+  const joinKeys = [joinKey].flat().map((key) => (typeof key === "string" ? key.trim() : ""));
+  // Each key lets its holder in. Others can guess a path, a comment or the first line of a PEM file.
+  if (joinKeys.some((key) => existsSync(key))) throw invalidArgument("peer.joinKey", "it is the path of a file: give the text in the file");
+  if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key))) return { joinKeys };
+  const reason = `it must be a random text of at least ${JOIN_KEY_LENGTH_MIN} characters, without blanks or comments; \`openssl rand -hex 32\` makes one`;
   throw invalidArgument("peer.joinKey", reason);
 }
 
