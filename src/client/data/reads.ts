@@ -5,7 +5,7 @@
  */
 import { keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
-import { decodeKv } from "../../core/kv/results/result.ts";
+import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";
 import {
@@ -16,10 +16,11 @@ import {
   SHARED_WALL_OFFSET,
   type Consistency,
 } from "../../node/context/boundary.ts";
+import { failure } from "../caller-stack.ts";
 import { checkOptions } from "../checks.ts";
 import { toInterval, toKey, writeKey, writtenKey } from "../calls/arguments.ts";
 import { READ_OPTIONS, type EngineContext, type CheckedRead } from "../calls/call-context.ts";
-import type { RangeReply } from "../calls/calls.ts";
+import type { RangeReply, ReadWaiter } from "../calls/calls.ts";
 import type { Key, KeyMeta, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
 import { createKeyMeta, createKeyValue, createKeyValueOf } from "../decoded-kv.ts";
 import { LocalScan } from "./scan.ts";
@@ -73,15 +74,11 @@ export class LocalReads {
       if (hit !== "retry") return Promise.resolve(createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit));
     }
     const bytes = toKey(key);
+    const { calls } = this.#context;
+    const freshness = { consistency, minRevision, stalenessMsMax, timeoutMs };
+    if (signal === undefined) return new Promise((resolve) => calls.read(bytes, freshness, new GetWaiter(resolve)));
     return this.#context.abortable(signal, false, (resolve, reject) => {
-      this.#context.calls.read(
-        bytes,
-        { consistency, minRevision, stalenessMsMax, timeoutMs },
-        {
-          take: (kv) => resolve(kv === undefined ? undefined : createKeyValue(kv)),
-          reject,
-        },
-      );
+      calls.read(bytes, freshness, { take: (kv) => resolve(kv && createKeyValue(kv)), reject });
     });
   }
 
@@ -214,5 +211,24 @@ export class LocalReads {
         }
       },
     });
+  }
+}
+
+type ResolveGet = (kv: KeyValue | undefined | PromiseLike<never>) => void;
+
+/** Settles the promise of one get. It is a class, so that its methods are not made for each get. */
+class GetWaiter implements ReadWaiter {
+  readonly #resolve: ResolveGet;
+
+  constructor(resolve: ResolveGet) {
+    this.#resolve = resolve;
+  }
+
+  take(kv: UnpackedKv | undefined): void {
+    this.#resolve(kv && createKeyValue(kv));
+  }
+
+  reject(error: Error): void {
+    this.#resolve(failure(error));
   }
 }
