@@ -312,7 +312,7 @@ class BackendNode {
     return this.#internals.status.members.value;
   }
 
-  /** The reasons why the node cannot answer linearizable calls. Empty if it can. */
+  /** The reasons why the node cannot answer linearizable calls, and whom it cannot reach. */
   get reasons(): readonly string[] {
     return this.#engine.health().reasons;
   }

@@ -143,6 +143,8 @@ export interface Status {
    * 10.0.0.2:2380: nobody listens there (ECONNREFUSED)".
    */
   readonly linkProblems: readonly string[];
+  /** Texts for people about the members, for example that only one disk counts. */
+  readonly warnings: readonly string[];
   /** How far an upgrade to a newer version is. */
   readonly featureLevels: FeatureLevelState;
   /** The certificates that this process shows to other members and to clients. */

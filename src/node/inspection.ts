@@ -14,9 +14,10 @@ export function inspect(
     readonly proposals: Proposals;
     readonly certificates: readonly CertificateStatus[];
     readonly featureLevels: FeatureLevelState;
+    readonly laggingLearners: readonly string[];
   },
 ): NodeInspection {
-  const { space, status, proposals, certificates, featureLevels } = parts;
+  const { space, status, proposals, certificates, featureLevels, laggingLearners } = parts;
   return {
     term: raft?.term ?? 0,
     commitIndex: raft?.commitIndex ?? 0,
@@ -36,5 +37,6 @@ export function inspect(
     diskTimes: storage.times,
     certificates,
     featureLevels,
+    laggingLearners,
   };
 }

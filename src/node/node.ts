@@ -52,6 +52,7 @@ import { MemberAddresses } from "./members/client-addresses.ts";
 import { isReplacing, MemberChanges } from "./members/member-changes.ts";
 import { Admission } from "./members/admission.ts";
 import { DataCheck } from "./members/data-check.ts";
+import { LaggingLearners } from "./members/lagging-learners.ts";
 import { LostDisks } from "./members/lost-disks.ts";
 import { Upkeep } from "./members/upkeep.ts";
 import type { NodeOptions } from "./context/node-options.ts";
@@ -110,6 +111,7 @@ export class Node {
   readonly #changes: MemberChanges;
   readonly #joinRequests: JoinRequests;
   readonly #upkeep: Upkeep;
+  readonly #lagging: LaggingLearners;
   readonly #levels: FeatureLevels;
   readonly #dataCheck: DataCheck;
   readonly #enrolment: Enrolment;
@@ -262,6 +264,7 @@ export class Node {
       placeOf: (id) => this.#admission.placeOf(id),
     });
     this.#joinRequests = new JoinRequests(this.#context, lostDisks);
+    this.#lagging = new LaggingLearners(this.#context);
     this.#upkeep = new Upkeep(this.#context);
     this.#leaderProposals = new LeaderProposals(this.#context);
     this.#status = new StatusReport(this.#context, {
@@ -443,6 +446,7 @@ export class Node {
       this.#changes,
       this.#joinRequests,
       this.#upkeep,
+      this.#lagging,
       this.#levels,
       this.#dataCheck,
       this.#admission,
@@ -483,8 +487,8 @@ export class Node {
   }
 
   /** Remembers on disk that this member was removed, and whom it can ask to be taken in again. */
-  #onRemoved(): void {
-    const others = this.#raft?.configuration.members.filter(({ id }) => id !== this.#identity.memberId) ?? [];
+  #onRemoved({ configuration }: Raft): void {
+    const others = configuration.members.filter(({ id }) => id !== this.#identity.memberId);
     const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
     this.#saveIdentity({ ...this.#identity, removedFrom });
     this.#fail(removedError());
@@ -537,7 +541,7 @@ export class Node {
     this.#stepClosing(now);
     this.#status.refresh();
     this.#outage.observe(this.#status.status, now);
-    if (this.#status.isRemoved) this.#onRemoved();
+    if (this.#status.isRemoved && raft !== undefined) this.#onRemoved(raft);
     this.#flush();
     this.#arm(now);
     this.#environment.onTurn?.();
@@ -628,6 +632,7 @@ export class Node {
       status: this.#status,
       proposals: this.#proposals,
       certificates: this.#certificates,
+      laggingLearners: this.#lagging.names(),
       featureLevels: this.#levels.state(),
     };
     this.#outbox.push({ kind: "inspect", call, inspection: inspect(this.#context, parts) });

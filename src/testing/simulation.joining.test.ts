@@ -128,3 +128,31 @@ for (const joiners of [0, 2]) {
       assert.match(text, /begin a new cluster with the best disk that is left \(`d-engine recover`\) or with a backup/);
   });
 }
+
+test("a learner that does not catch up is reported once, and after its removal it stays removed", async () => {
+  const warnings: string[] = [];
+  const log = ({ message, fields }: LogRecord): void => {
+    if (message === "a learner does not catch up") warnings.push(String(fields["learner"]));
+  };
+  const cluster = new SimCluster({ seed: 1, nodes: 2, joiners: 1, engine: { log } });
+  const { scheduler } = cluster;
+  const [voter, learner] = cluster.nodes as [SimNode, SimNode];
+  const done = async <T>(call: Promise<T>, ms = 1_000): Promise<T> => (await Promise.all([call, scheduler.advance(ms)]))[0];
+  for (const node of cluster.nodes) cluster.start(node);
+  await scheduler.advance(130_000);
+  assert.deepEqual(warnings, []);
+  const { memberId } = learner.engine!;
+  cluster.kill(learner);
+  await done(voter.engine!.put("k", "v"), 250_000);
+  assert.deepEqual(warnings, ["n2"]);
+  assert.ok((await done(voter.engine!.maintenance.status())).warnings.includes("the learner n2 does not catch up"));
+
+  await done(voter.engine!.cluster.remove(memberId));
+  // The second time nobody is there who could tell it.
+  for (const stopped of [[learner, voter], []]) {
+    cluster.start(learner);
+    await scheduler.advance(10_000);
+    assert.equal(learner.engine?.state.kind, "removed");
+    for (const node of stopped) cluster.kill(node);
+  }
+});

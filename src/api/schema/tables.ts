@@ -354,6 +354,8 @@ export const PROTO_MESSAGES = {
     revision: [5, "uint64"],
     prev_value: [6, "bytes"],
   },
+  "d_engine.server.cluster.ChangeMemberRequest": { change: [1, "string"], id: [2, "uint64 id"], by: [3, "uint64 id"] },
+  "d_engine.server.cluster.ChangeMemberResponse": {},
   "d_engine.server.cluster.MetadataRequest": {},
   "d_engine.server.cluster.FinishUpgradeRequest": {},
   "d_engine.server.cluster.FinishUpgradeResponse": { feature_level: [1, "uint32"] },
@@ -523,6 +525,7 @@ export const SERVICES = {
   "d_engine.server.cluster.ClusterManagementService": {
     GetClusterMetadata: ["unary", "d_engine.server.cluster.MetadataRequest", "d_engine.server.cluster.ClusterMembership"],
     FinishUpgrade: ["unary", "d_engine.server.cluster.FinishUpgradeRequest", "d_engine.server.cluster.FinishUpgradeResponse"],
+    ChangeMember: ["unary", "d_engine.server.cluster.ChangeMemberRequest", "d_engine.server.cluster.ChangeMemberResponse"],
   },
   "grpc.health.v1.Health": {
     Check: ["unary", "grpc.health.v1.HealthCheckRequest", "grpc.health.v1.HealthCheckResponse"],

@@ -65,7 +65,8 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
   };
 }
 
-async function memberOf(context: ServiceContext, id: string): Promise<EngineMember> {
+/** Rejects with etcd's error if there is no such member. */
+export async function memberOf(context: ServiceContext, id: string): Promise<EngineMember> {
   const { members } = await context.backend.members(true).catch((error: unknown) => Promise.reject(wireError(error) as Error));
   const member = members.find((other) => other.id === id);
   if (member === undefined) throw etcdError("memberNotFound");
@@ -92,7 +93,8 @@ export function changeError(error: unknown): unknown {
   if (reason.startsWith("there is no member ")) return etcdError("memberNotFound");
   if (reason.startsWith("there is a member ")) return etcdError("peerUrlExists");
   if (reason.endsWith("has not caught up")) return etcdError("learnerNotReady");
-  return etcdError(reason.endsWith("can be reached") ? "unhealthy" : "notEnoughMembers");
+  if (reason.endsWith("can be reached")) return etcdError("unhealthy");
+  return reason.endsWith("is the only voter") ? etcdError("notEnoughMembers") : wireError(error);
 }
 
 /**

@@ -17,6 +17,7 @@ import type { ProtoMessage, MessageInit } from "../schema/messages.ts";
 import { PROTO_ENUMS } from "../schema/tables.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { encodeProto } from "../codec/message-codec.ts";
+import { memberOf } from "./cluster.ts";
 import { longMessage } from "./long-range.ts";
 
 type ClientResponse = MessageInit<"d_engine.client.ClientResponse">;
@@ -74,6 +75,19 @@ export function clusterManagementService(context: ServiceContext): ServiceHandle
         })),
         current_leader_id: isReachable ? shortId(leading.id) : undefined,
       };
+    },
+    ChangeMember: async ({ change, id, by }) => {
+      const { cluster } = context.backend.client;
+      const options = { timeoutMs: REQUEST_TIMEOUT_MS };
+      await memberOf(context, id);
+      try {
+        if (change === "replace") await cluster.replace(id, by, options);
+        else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
+        else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "the change must be remove, demote, replace or moveLeader");
+        return {};
+      } catch (error) {
+        throw wireError(error);
+      }
     },
     FinishUpgrade: async () => {
       try {

@@ -137,6 +137,7 @@ export async function sizesAndWarnings(context: ServiceContext): Promise<Message
     const status = await context.backend.client.maintenance.status();
     const { dataBytes, dataBytesMax, diskBytes, certificates, linkProblems, featureLevels } = status;
     const warnings = [
+      ...status.warnings,
       ...certificates.flatMap(({ use, warning }) => (warning === undefined ? [] : [`certificate for ${use}: ${warning}`])),
       ...linkProblems.map((problem) => `no connection to ${problem}`),
     ];

@@ -83,6 +83,27 @@ const memberCommand = (
   },
 });
 
+/** Makes a change that etcd does not have. */
+async function changeMember(remote: Remote, change: string, id: string, by = "0"): Promise<{ readonly members: readonly Member[] }> {
+  await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", { change, id: memberId(id), by: memberId(by) });
+  return remote.call("etcdserverpb.Cluster", "MemberList", {});
+}
+
+/**
+ * Uses etcd's call only with a real etcd, because it does not tell why it refuses. The members are
+ * listed first, because the server may be the member that goes.
+ */
+async function removeMember(remote: Remote, id: string): Promise<{ readonly members: readonly Member[] }> {
+  const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
+  try {
+    await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", { change: "remove", id });
+    return { members: members.filter(({ ID }) => ID !== id) };
+  } catch (error) {
+    if (!RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
+    return remote.call("etcdserverpb.Cluster", "MemberRemove", { ID: id });
+  }
+}
+
 export const memberCommands: readonly ProgramCommand[] = [
   {
     spec: {
@@ -115,7 +136,17 @@ export const memberCommands: readonly ProgramCommand[] = [
     (remote, line) => remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.word("url")], isLearner: line.flag("learner") }),
   ),
   memberCommand({ name: "member remove", summary: "Removes a member.", words: [{ name: "id" }] }, (remote, line) =>
-    remote.call("etcdserverpb.Cluster", "MemberRemove", { ID: memberId(line.word("id")) }),
+    removeMember(remote, memberId(line.word("id"))),
+  ),
+  memberCommand({ name: "member demote", summary: "Makes a voter a learner.", words: [{ name: "id" }] }, (remote, line) =>
+    changeMember(remote, "demote", line.word("id")),
+  ),
+  memberCommand(
+    { name: "member replace", summary: "Removes a member, and gives its vote to the learner BY.", words: [{ name: "id" }, { name: "by" }] },
+    (remote, line) => changeMember(remote, "replace", line.word("id"), line.word("by")),
+  ),
+  memberCommand({ name: "member lead", summary: "Makes a voter the leader.", words: [{ name: "id" }] }, (remote, line) =>
+    changeMember(remote, "moveLeader", line.word("id")),
   ),
   memberCommand({ name: "member promote", summary: "Makes a learner a voter.", words: [{ name: "id" }] }, (remote, line) =>
     remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: memberId(line.word("id")) }),

@@ -2,14 +2,16 @@ import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { statusJson } from "./endpoint.ts";
 import { isJson, type ProgramCommand } from "../command.ts";
-import { EXIT } from "../exit.ts";
+import { EXIT, ExitError } from "../exit.ts";
 import { size, table } from "../output.ts";
 
-/** There is a row only while an upgrade is not finished. Only d-engine tells of upgrades. */
-function upgradeRow(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
-  if (levels === undefined || levels.cluster === levels.newest) return [];
+/** Shows the feature level, and who holds an upgrade back. A real etcd has no such level. */
+function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
+  if (levels === undefined) return [];
+  const level = ["level", `feature level ${levels.cluster}`];
+  if (levels.cluster === levels.newest) return [level];
   const older = levels.heldBackBy.join(", ");
-  return [["upgrade", older === "" ? "can be finished: d-engine upgrade finish" : `an older version still runs on ${older}`]];
+  return [level, ["upgrade", older === "" ? "can be finished: d-engine upgrade finish" : `an older version still runs on ${older}`]];
 }
 
 export const status: ProgramCommand = {
@@ -22,6 +24,9 @@ export const status: ProgramCommand = {
   run: async (line, world) => {
     return withRemote(line, world, async (remote) => {
       const answer = await remote.call("etcdserverpb.Maintenance", "Status", {});
+      // A node without a cluster has no members and no keys, but it can say what it waits for.
+      if (!/[^0]/.test(answer.header?.cluster_id ?? ""))
+        throw new ExitError(EXIT.unavailable, [...answer.errors, ...answer.warnings].join("; "));
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
       const { kvs: _, count } = await remote.call("etcdserverpb.KV", "Range", {
         key: Uint8Array.of(0),
@@ -44,7 +49,7 @@ export const status: ProgramCommand = {
             [
               "members",
               members
-                .map(({ name }) => name)
+                .map(({ ID, name, isLearner }) => (name === "" ? `${ID} (not started)` : isLearner ? `${name} (learner)` : name))
                 .toSorted()
                 .join(", "),
             ],
@@ -53,7 +58,7 @@ export const status: ProgramCommand = {
             ["data", `${size(answer.dbSizeInUse)}${quota}`],
             ["on disk", size(answer.dbSize)],
             ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],
-            ...upgradeRow(answer.featureLevels),
+            ...levelRows(answer.featureLevels),
             ...answer.warnings.map((warning) => ["warning", warning]),
           ]),
         );

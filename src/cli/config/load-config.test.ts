@@ -257,6 +257,7 @@ const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (setti
     ({ engine }) => engine.join,
     ["a:3", "b:4"],
   ],
+  learner: [["--learner"], ({ engine }) => engine.role, "learner"],
   "if-wiped": [["--if-wiped", "replace"], ({ engine }) => engine.ifWiped, "replace"],
   "replace-after": [
     ["--listen-peer-urls", "http://127.0.0.1:2", "--replace-after", "5m"],

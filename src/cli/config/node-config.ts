@@ -67,6 +67,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
       // A member that was founded knows its list. The setting may have changed since.
       bootstrap: peer === undefined || isFounded || wantsData || join !== undefined ? undefined : members,
       join,
+      role: settings.flag("learner") ? "learner" : undefined,
       ifWiped: settings.text("if-wiped") === "replace" ? "replace" : undefined,
       heartbeatMs: settings.number("heartbeat-interval"),
       electionTimeoutMs: settings.number("election-timeout"),

@@ -105,6 +105,7 @@ const ACTING: readonly Setting[] = [
     help: "existing means that the others exist already. Without data, this member joins them",
     otherwise: "new",
   },
+  { name: "learner", kind: "flag", help: "Stays a learner after it has joined, as a replica to read from" },
   {
     name: "if-wiped",
     kind: "text",
@@ -466,7 +467,7 @@ const IDLE: readonly Setting[] = [
   ...idle("a candidate always asks first whether it could win", "flag", { "pre-vote": ON }),
   ...idle("a member that starts waits a whole election timeout for its leader", "flag", { "initial-election-tick-advance": OFF }),
   ...idle("a change of members that would cost the majority is always refused", "flag", { "strict-reconfig-check": ON }),
-  ...idle("the members of a cluster are those that founded it", "text", { "max-learners": NONE }),
+  ...idle("any number of the 64 members may be learners", "text", { "max-learners": NONE }),
   ...idle("members with TLS always show certificates to each other", "flag", { "peer-client-cert-auth": ON }),
   ...idle("a member's certificate is not compared with the address that it comes from", "flag", {
     "peer-skip-client-san-verification": NONE,

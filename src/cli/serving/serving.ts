@@ -114,7 +114,10 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   const syncMs = isKept ? syncTimeMs(dataDir) : undefined;
   const engine = await Engine.open({
     ...settings.engine,
-    log: ({ level, message, fields }: LogRecord) => log.write(level, inSettings(message), fields),
+    log: ({ level, message, fields }: LogRecord) => {
+      const { reason } = fields;
+      log.write(level, inSettings(message), typeof reason === "string" ? { ...fields, reason: inSettings(reason) } : fields);
+    },
   });
   const renewing = setInterval(() => {
     withOwnCertificates(settings, true).catch((error: unknown) => log.write("error", "no certificate was made", { reason: String(error) }));

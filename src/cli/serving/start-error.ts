@@ -11,6 +11,7 @@ const SETTING_OF: readonly (readonly [option: RegExp, setting: string])[] = [
   [/\bpeer\.joinKey\b/g, "join-key-file"],
   [/\bdataDir\b/g, "data-dir"],
   [/ifWiped: "replace"/g, "if-wiped=replace"],
+  [/\bifWiped\b/g, "if-wiped"],
   [/\bheartbeatMs\b/g, "heartbeat-interval"],
   [/\belectionTimeoutMs\b/g, "election-timeout"],
   [/\bpeer\.tls\.client\.cert\b/g, "peer-client-cert-file"],

@@ -133,7 +133,7 @@ test("what could cost the cluster its majority is refused, and nothing is change
   const refused = { code: "REFUSED", details: { reason: "only 1 of the 2 voters that would remain can be reached" } };
   const problem = `c at ${addresses.c}: nobody listens there (ECONNREFUSED)`;
   await until(async () => (await a.maintenance.status()).linkProblems[0] === problem);
-  assert.deepEqual(a.health(), { live: true, ready: true, reasons: [] });
+  assert.deepEqual(a.health(), { live: true, ready: true, reasons: [problem] });
   await assert.rejects(a.cluster.remove(b.memberId), refused);
   await assert.rejects(b.cluster.remove(a.memberId), refused);
   await assert.rejects(a.cluster.promote("0123456789abcdef"), { code: "REFUSED" });

@@ -79,6 +79,8 @@ export class EngineStatus {
       this.log("info", "the feature level has risen", { featureLevel: status.members.featureLevel });
     if (before.members.index !== status.members.index) {
       this.members.set(membersOf(status.members));
+      const members = rolesOf(status.members);
+      if (before.members.index > 0 && members !== rolesOf(before.members)) this.log("info", "the members have changed", { members });
       const leader = leaderOf(status);
       // The leader is the same, but its addresses have changed.
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
@@ -111,7 +113,6 @@ export class EngineStatus {
     const ready = state.kind === "ready";
     const live = state.kind !== "failed" && state.kind !== "closed";
     const { linkProblems } = this.#status;
-    const isWaiting = state.kind === "noQuorum" || state.kind === "starting";
     const reasons = ready
       ? []
       : state.kind === "failed"
@@ -123,7 +124,7 @@ export class EngineStatus {
             : state.kind === "corrupt"
               ? ["corrupt: the data of this member differ from those of the majority"]
               : [state.kind];
-    return { live, ready, reasons: isWaiting ? [...reasons, ...linkProblems] : reasons };
+    return { live, ready, reasons: live ? [...reasons, ...linkProblems] : reasons };
   }
 
   async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
@@ -208,4 +209,12 @@ function membersOf({ members, leader, index }: MembersState): Members {
     leader,
     index,
   };
+}
+
+/** Returns a text such as "n1 voter, n2 learner". */
+function rolesOf({ members }: NodeStatus["members"]): string {
+  return members
+    .map(({ id, name, role }) => `${name || id} ${role}`)
+    .toSorted()
+    .join(", ");
 }

@@ -388,7 +388,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       keptTtlMsMin: Math.ceil(3 * heartbeatMs),
       log,
       linkCertificate,
-      isLinkSecure: linkCertificate !== undefined,
+      isLinkSecure: peer?.tls !== undefined,
     },
     thread,
     workerUrl: resolveWorkerUrl(options.workerUrl),

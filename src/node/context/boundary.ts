@@ -293,6 +293,8 @@ export interface NodeInspection {
   readonly diskTimes: { readonly sync: CallTimes; readonly commit: CallTimes } | undefined;
   readonly certificates: readonly CertificateStatus[];
   readonly featureLevels: FeatureLevelState;
+  /** The names of the learners that do not catch up. Only a leader knows them. */
+  readonly laggingLearners: readonly string[];
 }
 
 /** How the feature level of the cluster stands, as one member knows it. */

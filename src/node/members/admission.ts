@@ -179,9 +179,10 @@ export class Admission implements TurnPart {
    */
   isRemoved(raft: Raft): boolean {
     const { identity, environment } = this.#context;
+    if (identity.removedFrom !== undefined) return true;
     // A node that has just joined may hear of others that do not know it yet. Its own log does not
     // name it at first either.
-    if (this.#deniedAt.size === 0 || raft.commitIndex < (identity.joinedIndex ?? 0)) return false;
+    if (this.#deniedAt.size === 0 || raft.lastIndex < (identity.joinedIndex ?? 0)) return false;
     const since = environment.clock.now() - REFUSAL_MS;
     const denies = (id: MemberId): boolean => (this.#deniedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
     const { incoming, learners, learnersNext } = raft.configuration;

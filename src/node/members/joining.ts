@@ -50,6 +50,8 @@ const REQUEST_MS = 10_000;
 const RETRY_MS = 500;
 const REFUSED_MS = 5_000;
 
+const NO_LEADER = "there is no leader: a majority of the voters must be up, with their disks. If those are lost, use `d-engine recover`";
+
 type Applicant = Pick<JoinQuestion, "record" | "replaces" | "featureLevel">;
 
 interface JoinRequest extends Pick<JoinQuestion, "record" | "replaces" | "lost" | "featureLevel"> {
@@ -97,7 +99,7 @@ export class JoinRequests implements TurnPart {
       for (const { id, name } of members) if (name === record.name) this.#lostDisks.note(id);
       const leader = members.find(({ id }) => id === raft.leader);
       return leader === undefined
-        ? { kind: "wait", reason: this.#lostDisks.advice ?? "there is no leader: a majority of the voters must be up, with their disks" }
+        ? { kind: "wait", reason: this.#lostDisks.advice ?? NO_LEADER }
         : { kind: "ask", address: leader.peerAddress };
     }
     if (isAnswering(raft, record)) return { kind: "wait", reason: `the member ${record.name} still answers` };

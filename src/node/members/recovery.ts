@@ -45,7 +45,7 @@ export async function recoverMember(
   if (log !== undefined && (log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))
     throw lost("identity", "the member has taken part, and its identity is of before that");
   const hasOthers = options.join.length > 0 || Object.keys(options.bootstrap ?? {}).some((name) => name !== identity.name);
-  if (identity.phase === "joining" && !hasOthers && identity.removedFrom === undefined)
+  if (identity.phase === "joining" && !hasOthers && (identity.removedFrom ?? []).length === 0)
     throw invalidArgument("join", "the data directory was made to join a cluster, and has not done so yet: say whom to ask");
   // This node was founded alone, so it waits for nobody.
   if (identity.phase === "pending" && identity.founding!.configuration.members.length === 1) {
@@ -81,12 +81,18 @@ export function withAdvertised(options: NodeOptions, { phase, advertised }: Iden
   return { ...options, peer: { ...peer, advertise: advertised.address, isAdvertised: true } };
 }
 
+/** Without this refusal, the wiped first node of a cluster would found a second one beside it. */
+const NOBODY_TO_ASK =
+  "the data directory is empty, and there is nobody to ask for its cluster. Name other members with `join`. " +
+  'To found a new cluster, start once without ifWiped: "replace"';
+
 async function beginIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;
   const name = options.name === "" ? defaultName : options.name;
   const state = stateKind(options);
   let identity = join.length > 0 ? joiningIdentity({ name, state }, random) : newIdentity({ name, bootstrap, state }, random);
   if (join.length === 0 && isAlone(bootstrap)) {
+    if (options.replacesLostDisk && peer !== undefined) throw invalidArgument("ifWiped", NOBODY_TO_ASK);
     const { memberId, incarnation } = identity;
     const peerAddress = bootstrap?.[name] ?? peer?.advertise ?? "";
     const founding = foundingMeta([{ id: memberId, name, peerAddress, clientAddresses: [], incarnation, promotable: false }]);

@@ -17,7 +17,8 @@ const CHECKS: Readonly<Record<string, Check>> = {
   data_corruption: (backend) => (backend.node.corrupt ? "data or files are corrupt" : undefined),
   serializable_read: (backend) => (backend.node.live ? undefined : backend.node.reasons.join(", ")),
   linearizable_read: (backend) => linearizableRead(backend),
-  non_learner: (backend) => (backend.node.role === "learner" ? "this member is a learner" : undefined),
+  // Our learners serve every call. But one that replaces a lost voter is starting until it votes.
+  non_learner: (backend) => backend.node.reasons.find((reason) => reason.startsWith("starting")),
 };
 
 const LIVE = ["serializable_read"];

@@ -182,7 +182,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_server_learner_promote_failures",
       "etcd_server_learner_promote_successes",
     ],
-    instead: "absent: there are no users, no feature gates, and no promotions of learners",
+    instead: "absent: there are no users and no feature gates, and promotions are in the log",
   },
   {
     names: [

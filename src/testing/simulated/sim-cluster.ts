@@ -326,6 +326,8 @@ export class SimCluster<E extends SimFront = Engine> {
       thread: "inline",
       peer: { listen, insecure: true },
       ...(isFounder ? { bootstrap: this.#bootstrap } : { join: Object.values(this.#bootstrap) }),
+      // A node that founds its cluster alone has nobody to ask for its old place.
+      ...(isFounder && Object.keys(this.#bootstrap).length === 1 ? { ifWiped: "refuse" } : {}),
     });
     if (this.#options.restored !== undefined) await this.#restore(node, process, this.#options.restored);
     const priority = this.#options.priorities?.[this.nodes.indexOf(node)] ?? 0;
