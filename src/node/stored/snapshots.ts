@@ -330,6 +330,9 @@ export class Snapshots implements TurnPart {
     // The leader sends this message again. So the node can wait until there is space.
     if (current?.installing === true || !wanted || !state.isReady || storage.full) return;
     current?.giveUp("another transfer began");
+    const fields = { from, index: begin.meta.lastIncludedIndex };
+    const report = (message: string): void => this.#context.post({ kind: "log", level: "info", message, fields });
+    report("receives a snapshot");
     const sink = this.#createSink(begin.meta);
     const receiver: SnapshotReceiver<StateRestoring> = new SnapshotReceiver({
       from,
@@ -347,9 +350,11 @@ export class Snapshots implements TurnPart {
           this.#context.raft!.onSnapshotInstalled(meta, resetLog);
           this.#install(restoring, meta);
           if (sink instanceof StoreSink) this.#goOnIn(sink);
+          report("has installed a snapshot");
         });
       },
       onGivenUp: () => {
+        report("has given up a snapshot");
         this.#context.raft?.abandonSnapshotInstall();
         if (this.#receiver === receiver) this.#receiver = undefined;
       },
