@@ -4,6 +4,7 @@
  */
 import { createBufferCollector } from "../host/buffer-collector.ts";
 import { createNodeClock, monotonicOrigin } from "../host/node-clock.ts";
+import { readHostsFile } from "../host/node-hosts-file.ts";
 import { machineAddresses } from "../host/node-listening.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { createMemoryStorage } from "../storage/memory-storage.ts";
@@ -65,7 +66,7 @@ export function createEnvironment(
     },
     createTransport: (hello, events) => {
       const { listen, tls } = options.peer!;
-      const resolver = new PeerResolver({ clock, hosts: options.hosts, searchDomains: options.searchDomains });
+      const resolver = new PeerResolver({ clock, readHosts: readHostsFile, searchDomains: options.searchDomains });
       return createTcpTransport({
         listen,
         ...(tls === undefined ? {} : { tls }),

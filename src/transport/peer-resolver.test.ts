@@ -23,7 +23,7 @@ test("addresses, localhost and the hosts file need no name server", () => {
   const resolver = new PeerResolver({
     clock: new ManualClock(),
     ask: server.ask,
-    hosts: "10.0.0.1 db-1 db # the first\n::2 DB-1\nnonsense x\n",
+    readHosts: () => "10.0.0.1 db-1 db # the first\n::2 DB-1\nnonsense x\n",
   });
   for (const host of ["10.1.1.1", "::1", "localhost", "db-1", "db"]) resolver.retain(host);
   assert.deepEqual(resolver.addresses("10.1.1.1"), ["10.1.1.1"]);
@@ -32,6 +32,25 @@ test("addresses, localhost and the hosts file need no name server", () => {
   assert.deepEqual(resolver.addresses("db-1"), ["10.0.0.1", "::2"]);
   assert.deepEqual(resolver.addresses("db"), ["10.0.0.1"]);
   assert.deepEqual(server.asked, []);
+});
+
+test("the hosts file is read again when a name is wanted, also if the name is new in it or gone from it", () => {
+  const clock = new ManualClock();
+  let hosts = "";
+  let served: readonly string[] = [];
+  const resolver = new PeerResolver({ clock, ask: (_name, answer) => answer(served, undefined), readHosts: () => hosts });
+  const addressesWith = (text: string): readonly string[] => {
+    hosts = text;
+    resolver.refresh("db");
+    clock.advance(500);
+    return resolver.addresses("db");
+  };
+  resolver.retain("db");
+  clock.advance(20_000);
+  assert.deepEqual(addressesWith("10.0.0.1 db"), ["10.0.0.1"]);
+  assert.deepEqual(addressesWith("10.0.0.2 db"), ["10.0.0.2"]);
+  served = ["10.0.0.3"];
+  assert.deepEqual(addressesWith(""), served);
 });
 
 test("a name is looked up when it is retained, refreshed in the background, and forgotten when it is released", () => {

@@ -3,8 +3,7 @@
  *
  * All look-ups use c-ares (`Resolver` of node:dns). `dns.lookup` is not used, because its calls
  * occupy libuv's thread pool and wait behind the work of the application there. c-ares knows
- * neither the hosts file nor search domains, so the caller passes their contents as options. This
- * class reads no files.
+ * neither the hosts file nor search domains, so the caller provides them in the options.
  *
  * If a look-up fails, the name keeps its earlier addresses. So a cluster continues to work without
  * its name server.
@@ -22,8 +21,11 @@ export type AskNameServer = (name: string, answer: (addresses: readonly string[]
 /** The options of a resolver. */
 export interface PeerResolverOptions {
   readonly clock: Clock;
-  /** The text of a hosts file. The names in it are not looked up. Default: none. */
-  readonly hosts?: string;
+  /**
+   * Returns the present text of the hosts file. Each look-up calls it, and asks the name server only
+   * if the name is not in there. Default: none.
+   */
+  readonly readHosts?: () => string;
   /**
    * Domains that are appended to a name if it is not found by itself, one after another. At most
    * eight are tried. Default: none.
@@ -58,18 +60,20 @@ interface Name {
 /** Keeps the addresses of the names that retain() was called with. */
 export class PeerResolver {
   readonly #clock: Clock;
-  readonly #hosts: ReadonlyMap<string, readonly string[]>;
+  readonly #readHosts: () => string;
   readonly #searchDomains: readonly string[];
   readonly #refreshMs: number;
   readonly #retryMs: number;
   readonly #ask: AskNameServer;
   readonly #names = new Map<string, Name>();
   readonly #listeners = new Set<(host: string) => void>();
+  /** The hosts file as it was read last. It is parsed again only if it has changed. */
+  #hosts = { text: "", names: parseHosts("") };
   #closed = false;
 
   constructor(options: PeerResolverOptions) {
     this.#clock = options.clock;
-    this.#hosts = parseHosts(options.hosts ?? "");
+    this.#readHosts = options.readHosts ?? (() => "");
     this.#searchDomains = (options.searchDomains ?? []).slice(0, SEARCH_DOMAINS_MAX);
     this.#refreshMs = options.refreshMs ?? REFRESH_MS;
     this.#retryMs = options.retryMs ?? RETRY_MS;
@@ -90,7 +94,7 @@ export class PeerResolver {
    * as retain().
    */
   retain(host: string): void {
-    if (this.#closed || this.#fixed(host) !== undefined) return;
+    if (this.#closed || isIP(host) !== 0) return;
     let name = this.#names.get(host);
     if (name === undefined) {
       name = { addresses: [], problem: "not looked up yet", timer: undefined, users: 0, failures: 0, askedAt: 0 };
@@ -108,7 +112,7 @@ export class PeerResolver {
   refresh(host: string): void {
     const name = this.#names.get(host);
     // Without a timer, the answer to a look-up is still to come.
-    if (name?.timer === undefined || name.failures > 0) return;
+    if (name?.timer === undefined || (name.failures > 0 && this.#local(host) === undefined)) return;
     name.timer.cancel();
     const inMs = Math.max(0, name.askedAt + this.#retryMs - this.#clock.now());
     name.timer = this.#clock.setTimer(inMs, () => this.#lookUp(host, name));
@@ -125,7 +129,7 @@ export class PeerResolver {
 
   /** Returns IP addresses, never names. The list is empty if none is known. */
   addresses(host: string): readonly string[] {
-    return this.#fixed(host) ?? this.#names.get(host)?.addresses ?? [];
+    return isIP(host) === 0 ? (this.#names.get(host)?.addresses ?? []) : [host];
   }
 
   /** Returns why the last look-up failed, or undefined if it succeeded. */
@@ -141,15 +145,16 @@ export class PeerResolver {
   }
 
   /** Returns the addresses of a host that needs no name server, or undefined. */
-  #fixed(host: string): readonly string[] | undefined {
-    if (isIP(host) !== 0) return [host];
-    return this.#hosts.get(host) ?? (host === "localhost" ? ["127.0.0.1"] : undefined);
+  #local(host: string): readonly string[] | undefined {
+    const text = this.#readHosts();
+    if (text !== this.#hosts.text) this.#hosts = { text, names: parseHosts(text) };
+    return this.#hosts.names.get(host) ?? (host === "localhost" ? ["127.0.0.1"] : undefined);
   }
 
   #lookUp(host: string, name: Name): void {
     name.timer = undefined;
     name.askedAt = this.#clock.now();
-    this.#askEach([host, ...this.#searchDomains.map((domain) => `${host}.${domain}`)], (addresses, problem) => {
+    this.#find(host, (addresses, problem) => {
       if (this.#closed || this.#names.get(host) !== name) return;
       if (addresses.length === 0) {
         name.problem = problem ?? "it has no address";
@@ -164,6 +169,12 @@ export class PeerResolver {
       const retryMs = Math.min(this.#refreshMs, this.#retryMs * 2 ** Math.min(16, Math.max(0, name.failures - 1)));
       name.timer = this.#clock.setTimer(name.failures === 0 ? this.#refreshMs : retryMs, () => this.#lookUp(host, name));
     });
+  }
+
+  #find(host: string, answer: Parameters<AskNameServer>[1]): void {
+    const local = this.#local(host);
+    if (local === undefined) this.#askEach([host, ...this.#searchDomains.map((domain) => `${host}.${domain}`)], answer);
+    else answer(local, undefined);
   }
 
   #askEach(names: readonly string[], answer: (addresses: readonly string[], problem: string | undefined) => void): void {

@@ -370,7 +370,6 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       logSegmentBytes: 64 << 20,
       store: resolveStore(options.store),
       stateMachine: undefined,
-      hosts: peer === undefined ? "" : readHosts(),
       searchDomains: peer === undefined ? [] : readSearchDomains(),
     },
     settings: {
@@ -531,18 +530,6 @@ function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
   if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key))) return { joinKeys };
   const reason = `it must be a random text of at least ${JOIN_KEY_LENGTH_MIN} characters, without blanks or comments; \`openssl rand -hex 32\` makes one`;
   throw invalidArgument("peer.joinKey", reason);
-}
-
-/**
- * Reads the hosts file before the node's thread starts, because that thread calls no files. The
- * names of members are resolved in advance, and never in libuv's thread pool.
- */
-function readHosts(): string {
-  try {
-    return readFileSync(process.platform === "win32" ? "C:\\Windows\\System32\\drivers\\etc\\hosts" : "/etc/hosts", "utf8");
-  } catch {
-    return ""; // There is no hosts file. Names are asked of the name servers alone.
-  }
 }
 
 function readSearchDomains(): readonly string[] {

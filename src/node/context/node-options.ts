@@ -105,11 +105,6 @@ export interface NodeOptions {
    * brings a function.
    */
   readonly stateMachine: StateMachineModule | undefined;
-  /**
-   * The text of the hosts file. Names that stand in it are never asked of a name server. It is read
-   * before the node's thread starts.
-   */
-  readonly hosts: string;
   /** The domains that are tried behind a peer's name that has no dot. */
   readonly searchDomains: readonly string[];
 }
