@@ -58,6 +58,8 @@ export interface SwarmPlan {
    * members are ready.
    */
   readonly replacesLostDisks: boolean;
+  /** Members are removed, and join again as new ones. It needs `replacesLostDisks`. */
+  readonly removesMembers: boolean;
   /** A voter that is gone for so long loses its vote. Undefined means the default of the product. */
   readonly replaceAfterMs: number | undefined;
   /** How often members compare their data. Undefined means the default of the product. */
@@ -231,6 +233,7 @@ export function drawPlan(random: SimRandom, profile: SwarmProfile = {}): SwarmPl
     watchPartEvents: random.pick([1, 2, 1 << 30, 1 << 30]),
     joiners: 0,
     replacesLostDisks: false,
+    removesMembers: false,
     replaceAfterMs: undefined,
     dataCheckMs: undefined,
   };

@@ -249,6 +249,17 @@ export const LOST_DISKS: SwarmProfile = {
   faults: { wipe: 6, isolateLeader: 1, crashLeader: 1, kill: 1, close: 1 },
 };
 
+/** Members are removed, often the leader, and join again as new ones. */
+export const REMOVALS: SwarmProfile = {
+  ...SHORT,
+  replacesLostDisks: true,
+  removesMembers: true,
+  faultsMs: 8_000,
+  faultEveryMs: 500,
+  network: { ...CALM, delayMaxMs: 20 },
+  faults: { isolateLeader: 2, partition: 2, oneWay: 1, pause: 1, slowDisk: 1 },
+};
+
 /**
  * Members are away for long enough to lose their votes, and get them back. Meanwhile others join.
  */
@@ -368,6 +379,7 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   operated: OPERATED,
   joins: JOINS,
   lostDisks: LOST_DISKS,
+  removals: REMOVALS,
   goneMembers: GONE_MEMBERS,
   dataChecks: DATA_CHECKS,
   foundings: FOUNDINGS,

@@ -12,6 +12,7 @@ import { checkKeys } from "./checkers/key-linearizability.ts";
 import { checkLinearizability } from "./checkers/linearizability.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
+import { Removals } from "./removals.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import type { Message } from "../core/raft/message.ts";
@@ -84,6 +85,7 @@ class Simulation {
   readonly #transactions: TxnWorkload;
   readonly #nemesis: Nemesis;
   readonly #operator: Operator;
+  readonly #removals: Removals;
   #rejection: Error | undefined;
 
   constructor(options: SimulationOptions) {
@@ -152,6 +154,7 @@ class Simulation {
     };
     this.#nemesis = new Nemesis(this.#cluster, plan);
     this.#operator = new Operator(this.#cluster, (error) => this.onRejection(error));
+    this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
     const look = scheduler.afterEvent;
     scheduler.afterEvent = () => {
       look?.();
@@ -192,7 +195,9 @@ class Simulation {
       scheduler.after(this.#cluster.random.below(this.#plan.faultsMs), () => this.#cluster.start(node));
     this.#nemesis.begin();
     if (this.#plan.operatorEveryMs !== undefined) this.#operator.begin(this.#plan.operatorEveryMs);
+    if (this.#plan.removesMembers) this.#removals.begin();
     await scheduler.advance(this.#plan.faultsMs);
+    this.#removals.end();
     this.#nemesis.end();
     await this.#recover();
     await this.#settle();
@@ -208,6 +213,7 @@ class Simulation {
       faults: {
         ...this.#nemesis.counts,
         ...this.#operator.counts,
+        ...this.#removals.counts,
         lost: counts.lost,
         duplicated: counts.duplicated,
         reordered: counts.reordered,
@@ -239,6 +245,7 @@ class Simulation {
   }
 
   async #recover(): Promise<void> {
+    if (this.#plan.removesMembers) await this.#until("all removed members are back", () => this.#removals.isWhole);
     await this.#until("all members are ready", () => this.#healthy().every((node) => node.engine?.state.kind === "ready"));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
       await this.#until("all members vote", () => this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true));

@@ -48,6 +48,7 @@ class ObservedMember implements MemberView {
   role: Role | undefined;
   term = 0;
   commitIndex = 0;
+  configurationBefore: MemberView["configurationBefore"];
   appliedIndex = 0;
   revision = 0;
   persistedIndex = 0;
@@ -253,6 +254,7 @@ export class ClusterObserver {
         this.#check((invariant) => invariant.onCommit?.(member, raft, member.commitIndex));
         member.commitIndex = raft.commitIndex;
       }
+      member.configurationBefore = raft?.configuration;
       if (raft !== undefined && raft.persistedIndex !== member.persistedIndex) {
         this.#check((invariant) => invariant.onPersisted?.(member, raft));
         member.persistedIndex = raft.persistedIndex;

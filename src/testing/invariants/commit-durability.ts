@@ -26,6 +26,9 @@ export class CommitDurability implements Invariant {
       // An acknowledgement can be counted after the disk behind it was wiped.
       for (const { id, log } of [other, ...other.lostLogs]) if (log.isFounded && log.durable.holds(index, term)) holders.add(id);
     }
+    // In one event a leader may commit, and then append a configuration. That one had no say yet.
+    const before = index < raft.configurationIndex ? member.configurationBefore : undefined;
+    if (before !== undefined && isMajorityOfBoth(before, holders)) return;
     if (!isMajorityOfBoth(raft.configuration, holders)) {
       throw new CheckFailure(
         "commit durability",

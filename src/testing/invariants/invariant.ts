@@ -21,6 +21,7 @@ export interface RaftView {
   readonly lastIndex: number;
   readonly persistedIndex: number;
   readonly configuration: Configuration;
+  readonly configurationIndex: number;
   termAt(index: number): number | undefined;
   leaseUntil(): number;
 }
@@ -38,6 +39,8 @@ export interface MachineView {
 }
 
 export interface MemberView {
+  /** The configuration that the member had before the present event. */
+  readonly configurationBefore: Configuration | undefined;
   readonly name: string;
   readonly id: MemberId;
   /** Counts how many times the member was opened. */

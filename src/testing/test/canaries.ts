@@ -21,6 +21,7 @@ import {
   MEMBERSHIP,
   OPERATED,
   PARTS,
+  REMOVALS,
   RESTARTS,
   STORES,
   STRANDED,
@@ -41,6 +42,20 @@ export interface Canary {
 const raft = (file: string, find: string, replace: string): Edit => ({ file: `core/raft/${file}`, find, replace });
 
 const kv = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/${file}`, find, replace });
+
+/** The source text for the voters that the last change has removed from the cluster. */
+const REMOVED = "(state.configurations.previous?.outgoing ?? []).filter((id) => !state.configuration.members.some((m) => m.id === id))";
+
+/** Makes a candidate ask and count more members than the voters. `ids` is source text. */
+const countedInElections = (ids: string): readonly Edit[] => [
+  raft("election.ts", "of voters(state.configuration))", `of [...voters(state.configuration), ...${ids}])`),
+  raft("election.ts", "!isVoter(state.configuration, from) || ", ""),
+  raft(
+    "election.ts",
+    "tally(state.configuration, ",
+    `tally({ ...state.configuration, incoming: [...state.configuration.incoming, ...${ids}] }, `,
+  ),
+];
 
 export const CANARIES: readonly Canary[] = [
   {
@@ -124,7 +139,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 40,
   },
   {
-    name: "a member that replaces a lost one is ready before it votes",
+    name: "a second disk is lost while the first is being replaced, because the new member is ready before it votes",
     edits: [{ file: "node/state-reports.ts", find: "raft === undefined || this.#replaces", replace: "raft === undefined" }],
     // A disk is lost as soon as all members say that they are ready.
     profile: { ...LOST_DISKS, faultEveryMs: 10, faultMsMax: 50, network: { ...LOST_DISKS.network!, delayMaxMs: 20 }, faults: { wipe: 1 } },
@@ -165,6 +180,31 @@ export const CANARIES: readonly Canary[] = [
     ],
     profile: { ...MEMBERSHIP, membershipEveryMs: 50 },
     seedsMax: 60,
+  },
+  {
+    name: "the vote of a removed member counts in an election",
+    edits: countedInElections(REMOVED),
+    // Elections must fall into the short time in which the removed member still has its links.
+    profile: { ...REMOVALS, faultEveryMs: 300, faults: { isolateLeader: 1 }, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 } },
+    seedsMax: 60,
+  },
+  {
+    name: "a learner counts for a commit",
+    edits: [
+      raft(
+        "quorum.ts",
+        "agreedInHalf(configuration.incoming, valueOf)",
+        "agreedInHalf([...configuration.incoming, ...configuration.learners], valueOf)",
+      ),
+    ],
+    profile: MEMBERSHIP,
+    seedsMax: 10,
+  },
+  {
+    name: "a learner counts in an election",
+    edits: countedInElections("state.configuration.learners"),
+    profile: MEMBERSHIP,
+    seedsMax: 40,
   },
   {
     name: "a snapshot has the latest configuration instead of the one at its index",
