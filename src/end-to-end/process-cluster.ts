@@ -110,6 +110,8 @@ export interface ProcessOptions {
   readonly program: URL;
   readonly env?: Readonly<Record<string, string>>;
   readonly execArgv?: readonly string[];
+  /** A command that prepares something and then becomes Node.js, such as `nsenter ...`. */
+  readonly launcher?: readonly string[];
   readonly onTold?: (node: string, what: unknown) => void;
 }
 
@@ -144,12 +146,14 @@ export class NodeProcess<Order> {
    * has written to standard error. `program` is for nodes that are not always of the same version.
    */
   async start(program: URL = this.#options.program): Promise<void> {
-    const { args, env, execArgv = [], onTold } = this.#options;
+    const { args, env, execArgv = [], launcher = [], onTold } = this.#options;
+    const [execPath, ...words] = [...launcher, process.execPath];
     const child = fork(fileURLToPath(program), args, {
       serialization: "advanced",
       stdio: ["ignore", "inherit", "pipe", "ipc"],
       env: { ...process.env, ...env },
-      execArgv: [...execArgv],
+      execPath,
+      execArgv: [...words, ...execArgv],
     });
     this.#child = child;
     let said = "";

@@ -1,21 +1,37 @@
-/** A short run of `npm run chaos`. */
+/** A short run of `npm run chaos` in each kind of network. */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { spawnSync } from "node:child_process";
+import { test, type TestContext } from "node:test";
+import { fileURLToPath } from "node:url";
 import { checkHistory } from "./checks.ts";
-import { runChaos } from "./run.ts";
+import { whyNoNamespaces } from "./namespace-network.ts";
+import { runChaos, type RunOptions } from "./run.ts";
 
-const SEED = 4;
-const SECONDS = 12;
+const skip = (await whyNoNamespaces()) ?? false;
+const timeout = 300_000;
 
-test("members that are killed, paused, cut off and changed keep all promises", { timeout: 300_000 }, async (t) => {
-  const { history, changes, faults } = await runChaos({ seed: SEED, seconds: SECONDS, megabytes: 2 });
-  t.diagnostic(
-    `${history.operations.length} operations, ${changes.length} revisions; ${[...faults].map((each) => each.join(" ")).join(", ")}`,
-  );
+async function runShortly(t: TestContext, options: Pick<RunOptions, "seed" | "network">): Promise<void> {
+  const { history, changes, faults, snapshots } = await runChaos({ ...options, seconds: 12, megabytes: 2 });
+  t.diagnostic(`${history.operations.length} operations, ${changes.length} revisions; ${faults.map(({ kind }) => kind).join("; ")}`);
   const write = history.operations.findLast(({ body, outcome }) => body.kind === "put" && outcome === "ok");
-  assert.ok(write !== undefined && faults.size > 0);
+  assert.ok(write !== undefined && faults.length > 0);
+  assert.ok(snapshots.begun > 0, "the member that has joined needed a snapshot");
 
   // The same run fails if one acknowledged write is not in the data.
   history.operations.push({ ...write, body: { kind: "put", key: "key/0", value: "lost", ttlMs: undefined } });
   assert.throws(() => checkHistory(history, changes), /an acknowledged write is not what revision/);
+}
+
+test("members that are killed, paused, cut off and changed keep all promises", { timeout, concurrency: true }, async (t) => {
+  await Promise.all([
+    t.test("behind the proxy", (inner) => runShortly(inner, { seed: 4, network: "proxy" })),
+    t.test("in network namespaces", { skip }, (inner) => runShortly(inner, { seed: 5, network: "namespaces" })),
+  ]);
+});
+
+test("without the tools for namespaces the program takes the proxy, says why, and prints a verdict", () => {
+  const words = [fileURLToPath(new URL("main.js", import.meta.url)), "--minutes=0", "--seconds=0", "--megabytes=0", "--seed=4"];
+  const { status, stdout } = spawnSync(process.execPath, words, { env: { ...process.env, PATH: "" }, encoding: "utf8", timeout });
+  assert.match(stdout, /^network: proxy \(no namespaces: .+\)\n[^]* operations [^]*\nverdict: all promises were kept\n$/);
+  assert.equal(status, 0);
 });

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { DataChange, DataEvent, Operation, OperationBody } from "../../testing/checkers/history.ts";
 import type { WatchedBatch } from "../../testing/checkers/watch-checker.ts";
-import { checkHistory } from "./checks.ts";
+import { checkHashes, checkHistory, commonHistory } from "./checks.ts";
 import type { History } from "./clients.ts";
 
 const put = (key: string, value: string): DataEvent => ({ kind: "put", key, value, cause: undefined });
@@ -74,6 +74,37 @@ const check = ({ history, changes }: Draft): void => checkHistory(history, chang
 
 test("a history that is right passes", () => check(draft()));
 
+/** Adds a revision with one event, and for a put the call that has made it. */
+function add({ history, changes }: Draft, event: DataEvent): void {
+  const revision = changes.length + 2;
+  changes.push({ revision, events: [event] });
+  if (event.kind !== "put") return;
+  const body = { kind: "put", key: event.key, value: event.value, ttlMs: undefined, lease: String(revision) } as const;
+  history.operations.push({ ...history.operations[0]!, call: revision * 1_000, end: revision * 1_000 + 5, revision, body });
+}
+
+const adding =
+  (...events: readonly DataEvent[]) =>
+  (run: Draft): void =>
+    events.forEach((event) => add(run, event));
+
+/** The tokens of the two holders are 8 and 11. */
+const HANDOVER = [put("lock/0/holder", "A"), put("lock/0/register", "A:1"), expiry("lock/0/holder"), put("lock/0/holder", "B")];
+
+test("a lock may go from one holder to the next", () => {
+  const run = draft();
+  adding(...HANDOVER, put("lock/0/register", "B:1"))(run);
+  check(run);
+});
+
+test("the checks find it when members differ in their hash or in their history", () => {
+  assert.throws(() => checkHashes(new Map(Object.entries({ n1: 7, n2: 7, n3: 8 }))), /the members differ/);
+  const { changes } = draft();
+  assert.equal(commonHistory(new Map(Object.entries({ n1: changes.slice(3), n2: changes }))), changes);
+  const other = [{ revision: 7, events: [put("key/0", "c")] }];
+  assert.throws(() => commonHistory(new Map(Object.entries({ n1: changes, n2: other }))), /n2 has another history at revision 7/);
+});
+
 const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draft) => void])[] = [
   [
     "an acknowledged write is missing",
@@ -104,6 +135,25 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
         body: { kind: "compareAndSwap", key: "list/0", expected: "one", value: "two", swapped: true },
       };
     },
+  ],
+  ["the bank has lost money", /hold 499 of 500/, adding(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
+  ["a retry has counted twice", /from 1 to 3/, adding(put("txn/counter/0", "1#a"), put("txn/counter/0", "3#b"))],
+  ["a retry has appended twice", /an element is there twice/, adding(put("list/0", "one two two"))],
+  ["a lock is taken while it is held", /token 12 holds lock.0 together/, adding(...HANDOVER, put("lock/0/holder", "C"))],
+  ["an old token writes", /token 8 writes at revision 12/, adding(...HANDOVER, put("lock/0/register", "A:2"))],
+  [
+    "two holders rely on one lock at the same time",
+    /token 11 holds lock.0 together/,
+    (run) => {
+      adding(...HANDOVER)(run);
+      const lease = { ...run.history.leases[0]!, key: "lock/0/holder", heldAt: 12_000 };
+      run.history.leases.push({ ...lease, value: "A", attachedAt: 8_005 }, { ...lease, value: "B", attachedAt: 11_005 });
+    },
+  ],
+  [
+    "a lease never ends",
+    /a lease has not ended/,
+    ({ history }) => void history.leases.push({ ...history.leases[0]!, key: "key/0", value: "b" }),
   ],
   ["a watch lacks an event", /the watch missed revision 7/, ({ history }) => void history.watches[0]!.batches.pop()],
   [

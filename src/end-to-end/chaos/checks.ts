@@ -1,6 +1,7 @@
 /**
  * Compares what the clients of a run have seen with the history of the data. Most of it is done by
- * the checkers of the simulator. Here are the checks that depend on real time, and that of lists.
+ * the checkers of the simulator. Here are the checks that depend on real time, those of lists and
+ * locks, and the comparison of the members.
  */
 import { CheckFailure, DataModel, type DataChange, type Operation } from "../../testing/checkers/history.ts";
 import { checkKeys } from "../../testing/checkers/key-linearizability.ts";
@@ -22,10 +23,58 @@ export function checkHistory({ operations, watches, leases }: History, changes: 
   checkKeys(operations, { skip: (key) => [TXN_PREFIX, LOCKS, LEASED].some((prefix) => key.startsWith(prefix)), stepsMax: STEPS_MAX });
   checkAccounts(model, TOTAL);
   checkLists(operations, changes);
+  checkTokens(leases, changes);
   checkLeases(operations, { leases, changes });
   for (const watch of watches) {
     checkWatch(watch, model);
     checkWatchedAccounts(watch, TOTAL);
+  }
+}
+
+/** All members must have the same hash of their data. The keys are their names. */
+export function checkHashes(hashes: ReadonlyMap<string, number>): void {
+  if (new Set(hashes.values()).size > 1) throw new CheckFailure("hash", `the members differ: ${JSON.stringify([...hashes])}`);
+}
+
+/** Returns the whole history. All members must tell the same, as far back as they have it. */
+export function commonHistory(histories: ReadonlyMap<string, readonly DataChange[]>): readonly DataChange[] {
+  const longest = [...histories.values()].reduce((one, other) => (other.length > one.length ? other : one), []);
+  const texts = longest.map((change) => JSON.stringify(change));
+  for (const [name, changes] of histories) {
+    const begins = longest.length - changes.length;
+    const other = changes.find((change, place) => JSON.stringify(change) !== texts[begins + place]);
+    if (other !== undefined) throw new CheckFailure("history", `${name} has another history at revision ${other.revision}`);
+  }
+  return longest;
+}
+
+/**
+ * A lock never has two holders. A holder's token is the revision at which it took the lock. Only
+ * the present token writes to the lock's register. Nobody is told that it has the lock while the
+ * holder of a lower token still relies on it.
+ */
+function checkTokens(leases: readonly LeaseRecord[], changes: readonly DataChange[]): void {
+  const records = new Map(leases.map((lease) => [lease.value, lease]));
+  const tokens = new Map<string, number>();
+  const locks = new Map<string, { token: number | undefined; reliedOnAt: number }>();
+  for (const { revision, events } of changes) {
+    for (const { kind, key, value } of events.filter((event) => event.key.startsWith(LOCKS))) {
+      const name = key.slice(0, key.lastIndexOf("/"));
+      const lock = locks.get(name) ?? { token: undefined, reliedOnAt: 0 };
+      locks.set(name, lock);
+      if (key.endsWith("/register")) {
+        const token = tokens.get(value.split(":", 1)[0]!) ?? 0;
+        if (token !== lock.token) throw new CheckFailure("locks", `token ${token} writes at revision ${revision} without ${name}`);
+      } else if (kind === "put") {
+        // A holder that got no answer has no record, and has never relied on the lock.
+        const { attachedAt = Number.POSITIVE_INFINITY, heldAt = 0 } = records.get(value) ?? {};
+        if (lock.token !== undefined || attachedAt < lock.reliedOnAt)
+          throw new CheckFailure("locks", `token ${revision} holds ${name} together with a lower one`);
+        tokens.set(value, revision);
+        lock.token = revision;
+        lock.reliedOnAt = Math.max(lock.reliedOnAt, heldAt);
+      } else lock.token = undefined;
+    }
   }
 }
 

@@ -34,6 +34,8 @@ const LIST_CHARACTERS_MAX = 600;
 export const LOCKS = "lock/";
 export const LEASED = "lease/";
 const LEASE_MS_MAX = 3_000;
+const FILL_BYTES = 100_000;
+const FILL_EVERY_MS = 500;
 const PAUSE_MS_MAX = 40;
 const CONSISTENCIES: readonly Consistency[] = ["linearizable", "linearizable", "lease", "eventual"];
 
@@ -89,16 +91,17 @@ export class ChaosClients {
     this.#random = random;
   }
 
-  /** Starts `each` clients of each kind. */
-  start(each: number): void {
-    for (let count = 1; count <= each; count++) {
-      for (let i = 0; i < 3; i++) this.#run(`register${count}.${i}`, (name) => this.#register(name));
+  /** Starts two clients of each kind, so that they compete. */
+  start(): void {
+    for (const count of [1, 2]) {
+      this.#run(`register${count}`, (name) => this.#register(name));
       this.#run(`bank${count}`, (name) => this.#transfer(name));
       this.#run(`counter${count}`, (name) => this.#count(name));
       this.#run(`list${count}`, (name) => this.#append(name));
       this.#run(`lock${count}`, (name) => this.#lock(name));
       this.#run(`lease${count}`, (name) => this.#lease(name));
     }
+    this.#run("filler", (name) => this.#fill(name));
     for (const prefix of ["key/", TXN_PREFIX, LISTS, LOCKS, LEASED]) this.#followers.push(this.#follow(prefix));
   }
 
@@ -184,6 +187,12 @@ export class ChaosClients {
       }
     };
     this.#running.push(run());
+  }
+
+  /** Moves the log on, so that a member that was away for a few seconds needs a snapshot. */
+  async #fill(name: string): Promise<void> {
+    await this.call(name, { kind: "put", key: "large/filler", value: this.#unique(name).padEnd(FILL_BYTES, "."), ttlMs: undefined });
+    await sleep(FILL_EVERY_MS);
   }
 
   async #register(name: string): Promise<void> {

@@ -1,33 +1,44 @@
 /**
  * Breaks a cluster of processes. Three things go on beside each other. One breaks processes and
  * disks, one breaks links, and one changes the members, which sends snapshots to those that are
- * new. So faults of each kind happen in the middle of the others.
+ * new. So faults of each kind happen in the middle of the others. A snapshot takes only a moment,
+ * so half of the faults wait for one to begin.
  *
  * The seed decides which faults come, how long they last and whom they hit. What the clients and
  * the machine do meanwhile differs from run to run.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
-import type { Condition } from "./links.ts";
 import type { SeenMembers, ChangeOrder } from "./member-orders.ts";
 import type { ChaosMember, ChaosMembers, DiskFault } from "./members.ts";
+import type { LinkFault } from "./network.ts";
 
 /** The longest pause between two faults of the same kind. */
 const PAUSE_MS_MAX = 1_500;
+/** How long the next fault waits for a snapshot, or for a leader. */
+const TURN_MS_MAX = 4_000;
 const FAULT_MS_MIN = 100;
 const FAULT_MS_MAX = 4_000;
 /** How long a member that is new, or was wiped, may take to be ready before the next change. */
 const CATCH_UP_MS = 15_000;
 /** Members are removed only if so many are left. */
 const MEMBERS_MIN = 3;
-const LOOK_MS = 50;
+const LOOK_MS = 20;
 
 /** Begins a fault, waits, and ends it. Resolves with false if it could not begin. */
 type Fault = (random: SimRandom, ms: number) => Promise<boolean>;
 
+/** A fault that has happened, and what else was under way at some time while it lasted. */
+export interface FaultRecord {
+  readonly kind: string;
+  readonly metChange: boolean;
+  readonly metSnapshot: boolean;
+}
+
 export class Faults {
-  /** How often each kind of fault has happened. */
-  readonly counts: Map<string, number> = new Map<string, number>();
+  readonly happened: FaultRecord[] = [];
+  /** How many changes of the members have begun and ended, whether they succeeded or not. */
+  readonly #changeCounts = { begun: 0, ended: 0 };
   readonly #members: ChaosMembers;
   readonly #random: SimRandom;
   readonly #note: (text: string) => void;
@@ -37,14 +48,14 @@ export class Faults {
   #running: Promise<unknown> = Promise.resolve();
 
   readonly #processes: Readonly<Record<string, Fault>> = {
-    "kill -9": async (random, ms) => this.#kill([random.pick(this.#members.wanted)], ms),
+    "kill -9": async (random, ms) => this.#kill([this.#victim(random)], ms),
     "kill -9 of the leader": async (random, ms) => this.#kill([this.#leader(random)], ms),
     "kill -9 of a majority": async (random, ms) => {
       const { wanted } = this.#members;
       return this.#kill(random.shuffle(wanted).slice(0, (wanted.length >> 1) + 1), ms);
     },
     "kill -9 of all": async (_, ms) => this.#kill(this.#members.wanted, ms),
-    pause: async (random, ms) => this.#pause(random.pick(this.#members.wanted), ms),
+    pause: async (random, ms) => this.#pause(this.#victim(random), ms),
     "pause of the leader": async (random, ms) => this.#pause(this.#leader(random), ms),
     "slow disk": async (random, ms) => this.#disk("slow", { random, ms, syncMs: 5 + random.below(100) }),
     "stalled disk": async (random, ms) => this.#disk("stall", { random, ms, syncMs: 500 + random.below(3_000) }),
@@ -65,7 +76,7 @@ export class Faults {
     },
     "partition with a bridge": async (random, ms) => {
       const { name } = random.pick(this.#members.wanted);
-      const isCut = this.#halves(random);
+      const isCut = this.#halves(random, name);
       return this.#partition((from, to) => from !== name && to !== name && isCut(from, to), random, ms);
     },
     "slow links": async (random, ms) => this.#setLinks({ kind: "slow", delayMs: 5 + random.below(200) }, () => true, ms),
@@ -99,20 +110,44 @@ export class Faults {
   }
 
   async #again(faults: Readonly<Record<string, Fault>>): Promise<void> {
-    const kinds = Object.keys(faults);
-    for (let count = 1; !this.#isOver; count++) {
+    // Each kind has its turn before any comes again. A join is the first change, so that even a
+    // short run has a snapshot.
+    const names = Object.keys(faults);
+    const kinds = this.#random.split(`order of ${names[0]}`).shuffle(names);
+    const first = Math.max(0, kinds.indexOf("join"));
+    for (let count = first; !this.#isOver; count++) {
       // Each fault has a generator of its own. So the choice does not depend on what happened to
       // the faults before it.
       const random = this.#random.split(`${kinds[0]} ${count}`);
-      const kind = random.pick(kinds);
+      const kind = kinds[count % kinds.length]!;
       const ms = random.between(FAULT_MS_MIN, FAULT_MS_MAX);
-      await this.#wait(random.below(PAUSE_MS_MAX));
-      if (this.#isOver) return;
-      this.#note(`${kind}: begins`);
-      const hasHappened = await faults[kind]!(random, ms);
-      this.#note(`${kind}: ${hasHappened ? "is over" : "was not possible"}`);
-      if (hasHappened) this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1);
+      await this.#waitForTurn(random);
+      if (!this.#isOver) await this.#record(kind, () => faults[kind]!(random, ms));
     }
+  }
+
+  async #waitForTurn(random: SimRandom): Promise<void> {
+    const members = this.#members;
+    const begun = members.snapshots("begun");
+    if (random.chance(0.5)) return this.#wait(TURN_MS_MAX, () => members.snapshots("begun") > begun);
+    // A cluster that never serves would show little.
+    await this.#wait(TURN_MS_MAX, () => members.leader?.status?.isReady === true);
+    await this.#wait(random.below(PAUSE_MS_MAX));
+  }
+
+  async #record(kind: string, fault: () => Promise<boolean>): Promise<void> {
+    const members = this.#members;
+    const changes = this.#changeCounts;
+    const isChange = kind in this.#changes;
+    const changesOver = changes.ended;
+    const snapshotsOver = members.snapshots("begun") - members.all.filter(({ isReceiving }) => isReceiving).length;
+    this.#note(`${kind}: begins`);
+    if (isChange) changes.begun += 1;
+    const hasHappened = await fault();
+    if (isChange) changes.ended += 1;
+    this.#note(`${kind}: ${hasHappened ? "is over" : "was not possible"}`);
+    if (!hasHappened) return;
+    this.happened.push({ kind, metChange: changes.begun > changesOver, metSnapshot: members.snapshots("begun") > snapshotsOver });
   }
 
   /** Waits, or less if the faults are over before. */
@@ -122,6 +157,12 @@ export class Faults {
 
   #leader(random: SimRandom): ChaosMember {
     return this.#members.leader ?? random.pick(this.#members.wanted);
+  }
+
+  /** Returns a member that receives a snapshot, or else any. */
+  #victim(random: SimRandom): ChaosMember {
+    const { wanted } = this.#members;
+    return wanted.find(({ isReceiving, isTaken }) => isReceiving && !isTaken) ?? random.pick(wanted);
   }
 
   /** Does something with members that nobody else breaks or changes meanwhile. */
@@ -161,7 +202,7 @@ export class Faults {
     fault: DiskFault,
     { random, ms, syncMs }: { readonly random: SimRandom; readonly ms: number; readonly syncMs: number },
   ): Promise<boolean> {
-    const victim = random.chance(0.5) ? this.#leader(random) : random.pick(this.#members.wanted);
+    const victim = random.chance(0.5) ? this.#leader(random) : this.#victim(random);
     return this.#with([victim], async () => {
       if (victim.node === undefined) return false;
       this.#note(`the disk of ${victim.name}: ${fault} ${syncMs}`);
@@ -172,8 +213,10 @@ export class Faults {
     });
   }
 
-  #halves(random: SimRandom): (from: string, to: string) => boolean {
-    const half = new Set(this.#members.all.filter(() => random.chance(0.5)).map(({ name }) => name));
+  /** Divides the members, but for the bridge, into two sides that differ by one member at most. */
+  #halves(random: SimRandom, bridge?: string): (from: string, to: string) => boolean {
+    const names = random.shuffle(this.#members.wanted.map(({ name }) => name).filter((name) => name !== bridge));
+    const half = new Set(names.slice(0, names.length >> 1));
     return (from, to) => half.has(from) !== half.has(to);
   }
 
@@ -181,18 +224,16 @@ export class Faults {
     return this.#setLinks({ kind: random.chance(0.5) ? "held" : "cut" }, isCut, ms);
   }
 
-  async #setLinks(condition: Condition, concerns: (from: string, to: string) => boolean, ms: number): Promise<boolean> {
+  async #setLinks(fault: LinkFault, concerns: (from: string, to: string) => boolean, ms: number): Promise<boolean> {
     const names = this.#members.all.map(({ name }) => name);
     const pairs = names.flatMap((from) => names.flatMap((to) => (from !== to && concerns(from, to) ? [[from, to] as const] : [])));
-    this.#note(`${condition.kind} from ${pairs.map((pair) => pair.join(" to ")).join(", ")}`);
-    for (const [from, to] of pairs) this.#members.links.set(from, to, condition);
-    await this.#wait(ms);
-    for (const [from, to] of pairs) this.#members.links.set(from, to, { kind: "open" });
+    this.#note(`${fault.kind} from ${pairs.map((pair) => pair.join(" to ")).join(", ")}`);
+    await this.#members.network.withFault(fault, pairs, () => this.#wait(ms));
     return pairs.length > 0;
   }
 
   async #resetLinks(): Promise<boolean> {
-    for (const { name } of this.#members.all) for (const other of this.#members.all) this.#members.links.reset(name, other.name);
+    await this.#members.network.reset();
     return true;
   }
 
@@ -235,17 +276,19 @@ export class Faults {
   }
 
   /** The others must keep a majority of the votes with their disks, or nobody could go on. */
-  #wipe(random: SimRandom): Promise<boolean> {
+  async #wipe(random: SimRandom): Promise<boolean> {
     const victim = random.pick(this.#members.wanted);
-    return this.#with([victim], async () => {
+    const isWiped = await this.#with([victim], async () => {
       if (this.#wiped?.isWanted === true && this.#wiped.status?.isReady !== true) return false;
       const configuration = await this.#members.ask<SeenMembers>({ kind: "members" });
       if ((configuration?.members.filter(({ role }) => role === "voter").length ?? 0) < MEMBERS_MIN) return false;
       this.#note(`wipes the disk of ${victim.name}`);
       this.#wiped = victim;
       await victim.wipe();
-      await this.#enter(victim);
       return true;
     });
+    // Other faults may hit the member while it comes back.
+    if (isWiped) await this.#enter(victim);
+    return isWiped;
   }
 }

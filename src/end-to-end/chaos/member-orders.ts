@@ -2,6 +2,7 @@
 import type { Consistency, EngineOptions } from "d-engine";
 import type { OperationBody } from "../../testing/checkers/history.ts";
 import type { WatchedBatch } from "../../testing/checkers/watch-checker.ts";
+import type { FaultySetup } from "../faulty/worker.ts";
 import type { CommonOrder, NodeProcess } from "../process-cluster.ts";
 
 /** The argument of member-process.ts, as JSON. */
@@ -11,6 +12,7 @@ export interface MemberOptions {
   readonly listen: string;
   /** The file that gets the messages of the engine's log. */
   readonly logFile: string;
+  readonly faulty: FaultySetup;
 }
 
 export interface MemberStatus {
@@ -59,5 +61,10 @@ export type MemberOrder =
 export type Told =
   | { readonly watch: number; readonly batch: WatchedBatch }
   | { readonly watch: number; readonly ended: string; readonly compactRevision: number | undefined };
+
+/** What a member tells of a snapshot that it receives. */
+export interface ToldSnapshot {
+  readonly snapshot: "begun" | "installed" | "givenUp";
+}
 
 export type MemberNode = NodeProcess<MemberOrder>;

@@ -5,14 +5,23 @@
  *   node member-process.js OPTIONS      MemberOptions as JSON
  */
 import { appendFileSync } from "node:fs";
+import { setEnvironmentData } from "node:worker_threads";
 import { Engine, EngineError, type Lease, type Watch } from "d-engine";
 import { serve } from "d-engine/server";
 import { watchedBatch } from "../../testing/workloads/workload.ts";
 import { changes, perform } from "../performing.ts";
 import { serveOrders, tell, type Leadership } from "../process-cluster.ts";
-import type { SeenMembers, ChangeOrder, MemberOptions, MemberOrder, MemberStatus, Told } from "./member-orders.ts";
+import type { SeenMembers, ChangeOrder, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
 
-const { engine: options, listen, logFile } = JSON.parse(process.argv[2] ?? "{}") as MemberOptions;
+/** The messages of the log that tell of snapshots. */
+const SNAPSHOT_NEWS: Readonly<Record<string, ToldSnapshot>> = {
+  "receives a snapshot": { snapshot: "begun" },
+  "has installed a snapshot": { snapshot: "installed" },
+  "has given up a snapshot": { snapshot: "givenUp" },
+};
+
+const { engine: options, listen, logFile, faulty } = JSON.parse(process.argv[2] ?? "{}") as MemberOptions;
+setEnvironmentData("faulty", faulty);
 const leases = new Map<string, Lease>();
 const watches = new Map<number, Watch>();
 const engine = await serveOrders(open, carryOut);
@@ -20,8 +29,10 @@ const engine = await serveOrders(open, carryOut);
 async function open(): Promise<Engine> {
   const opened = await Engine.open({
     ...options,
-    log: ({ level, message, fields }) =>
-      appendFileSync(logFile, `${new Date().toISOString()} ${process.pid} ${level} ${message} ${JSON.stringify(fields)}\n`),
+    log: ({ level, message, fields }) => {
+      if (message in SNAPSHOT_NEWS) tell(SNAPSHOT_NEWS[message]);
+      appendFileSync(logFile, `${new Date().toISOString()} ${process.pid} ${level} ${message} ${JSON.stringify(fields)}\n`);
+    },
   });
   await serve(opened, { listen, frontEnds: 1 });
   return opened;

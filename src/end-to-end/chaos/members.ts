@@ -2,18 +2,19 @@
  * The members of a cluster that has faults, as processes. Some found the cluster. The others can
  * join it later, and members can be removed and come back as new ones.
  */
-import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { freeAddresses } from "../../host/node-free-ports.ts";
 import { NodeProcess, OrderFailure } from "../process-cluster.ts";
-import { Links } from "./links.ts";
-import type { MemberNode, MemberOptions, MemberOrder, MemberStatus, Told } from "./member-orders.ts";
+import type { MemberNode, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
+import type { ChaosNetwork } from "./network.ts";
 
 /** How often the members are asked how they are. */
 const LOOK_MS = 200;
 /** Calls of clients end after this time, so that clients of a member without a leader go on. */
 const CALL_MS = 2_000;
+/** The log is this short. So those that were away need snapshots, and a full disk is soon felt. */
+const LOG_BYTES = 128 << 10;
 
 /** The fault of a disk, as ../faulty/disk-worker.ts knows it. */
 export type DiskFault = "stall" | "slow" | "full" | "failing";
@@ -21,9 +22,8 @@ export type DiskFault = "stall" | "slow" | "full" | "failing";
 /** What the members share. */
 interface Surroundings {
   readonly directory: string;
-  readonly links: Links;
-  readonly peers: Readonly<Record<string, string>>;
-  readonly clients: Readonly<Record<string, string>>;
+  readonly network: ChaosNetwork;
+  readonly names: readonly string[];
   readonly founders: readonly string[];
   readonly note: (text: string) => void;
   readonly onTold: (told: Told) => void;
@@ -46,6 +46,10 @@ export class ChaosMember {
   #mayFail = false;
   #isFounder: boolean;
   status: MemberStatus | undefined;
+  /** True while a snapshot arrives at this member. */
+  isReceiving = false;
+  /** How many snapshots have begun to arrive, and how many of them were installed. */
+  readonly snapshots: { begun: number; installed: number } = { begun: 0, installed: 0 };
 
   constructor(name: string, all: Surroundings) {
     this.name = name;
@@ -60,7 +64,7 @@ export class ChaosMember {
 
   /** Where the member serves etcd's clients. */
   get clientAddress(): string {
-    return this.#all.clients[this.name] ?? "";
+    return this.#all.network.placeOf(this.name).clientAddress;
   }
 
   /** The process, if it is open and not paused. */
@@ -80,15 +84,17 @@ export class ChaosMember {
   /** Starts the process. Resolves when the engine is open, or when it has failed to open. */
   async start(): Promise<void> {
     if (this.isRunning) return;
-    const { peers, links, note, onFinding, onTold } = this.#all;
-    const others = Object.entries(peers).flatMap(([name, address]) => (name === this.name ? [] : [address]));
+    const { names, network, note, onFinding } = this.#all;
+    const place = network.placeOf(this.name);
+    const addressOf = (name: string): string => network.placeOf(name).peer.listen;
+    const others = names.filter((name) => name !== this.name).map(addressOf);
     const options: MemberOptions = {
       engine: {
         dataDir: this.dataDir,
         name: this.name,
-        peer: { listen: peers[this.name] ?? "" },
+        peer: place.peer,
         ...(this.#isFounder
-          ? { bootstrap: Object.fromEntries(this.#all.founders.map((name) => [name, peers[name] ?? ""])) }
+          ? { bootstrap: Object.fromEntries(this.#all.founders.map((name) => [name, addressOf(name)])) }
           : { join: others }),
         ifWiped: "replace",
         history: "forever",
@@ -96,13 +102,14 @@ export class ChaosMember {
         workerUrl: new URL("../faulty/worker.js", import.meta.url),
       },
       listen: this.clientAddress,
+      faulty: { routes: place.routes, logBytes: LOG_BYTES },
       logFile: `${this.dataDir}.log`,
     };
     const node = new NodeProcess<MemberOrder>(this.name, {
       program: new URL("member-process.js", import.meta.url),
       args: [JSON.stringify(options)],
-      env: { ROUTES: JSON.stringify(links.routes(this.name)) },
-      onTold: (_, what) => onTold(what as Told),
+      launcher: place.launcher,
+      onTold: (_, what) => this.#onTold(what as Told | ToldSnapshot),
     });
     this.#node = node;
     this.#isPaused = false;
@@ -118,10 +125,17 @@ export class ChaosMember {
     }
   }
 
+  #onTold(told: Told | ToldSnapshot): void {
+    if (!("snapshot" in told)) return this.#all.onTold(told);
+    this.isReceiving = told.snapshot === "begun";
+    if (told.snapshot !== "givenUp") this.snapshots[told.snapshot] += 1;
+  }
+
   async kill(): Promise<void> {
     this.#isOpen = false;
     this.status = undefined;
     await this.#node?.kill();
+    this.isReceiving = false;
   }
 
   pause(): void {
@@ -193,38 +207,24 @@ export class ChaosMember {
 
 export class ChaosMembers {
   readonly all: readonly ChaosMember[];
-  readonly links: Links;
+  readonly network: ChaosNetwork;
   #isClosed = false;
 
-  private constructor(all: readonly ChaosMember[], links: Links) {
-    this.all = all;
-    this.links = links;
+  constructor(surroundings: Surroundings) {
+    this.all = surroundings.names.map((name) => new ChaosMember(name, surroundings));
+    this.network = surroundings.network;
   }
 
   /** Starts the founding members. Resolves when all of them are ready. */
-  static async start(
-    options: Pick<Surroundings, "directory" | "note" | "onTold" | "onFinding"> & {
-      readonly founders: number;
-      readonly others: number;
-      /** Called before any process runs, so that they can be ended even if they do not open. */
-      readonly onMembers: (members: ChaosMembers) => void;
-    },
-  ): Promise<ChaosMembers> {
-    const names = Array.from({ length: options.founders + options.others }, (_, i) => `n${i + 1}`);
-    const peers = await freeAddresses(names);
-    const clients = await freeAddresses(names);
-    const links = await Links.open(peers);
-    mkdirSync(options.directory, { recursive: true });
-    const all: Surroundings = { ...options, links, peers, clients, founders: names.slice(0, options.founders) };
-    const members = new ChaosMembers(
-      names.map((name) => new ChaosMember(name, all)),
-      links,
-    );
-    options.onMembers(members);
-    await Promise.all(members.wanted.map((member) => member.start()));
-    await Promise.all(members.wanted.map((member) => member.node?.ask({ kind: "leader" })));
-    void members.#watch();
-    return members;
+  async start(): Promise<void> {
+    await Promise.all(this.wanted.map((member) => member.start()));
+    await Promise.all(this.wanted.map((member) => member.node?.ask({ kind: "leader" })));
+    void this.#watch();
+  }
+
+  /** Counts the snapshots of all members. */
+  snapshots(stage: "begun" | "installed"): number {
+    return this.all.reduce((sum, { snapshots }) => sum + snapshots[stage], 0);
   }
 
   get wanted(): readonly ChaosMember[] {
@@ -264,6 +264,6 @@ export class ChaosMembers {
   async close(): Promise<void> {
     this.#isClosed = true;
     await Promise.all(this.all.map((member) => member.kill()));
-    this.links.close();
+    await this.network.close();
   }
 }

@@ -8,19 +8,25 @@ import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CheckFailure, type DataChange } from "../../testing/checkers/history.ts";
 import { SimRandom } from "../../testing/simulated/sim-random.ts";
-import { checkHistory } from "./checks.ts";
+import { checkHashes, checkHistory, commonHistory } from "./checks.ts";
 import { ChaosClients, LEASED, LOCKS, type History } from "./clients.ts";
-import { Faults } from "./faults.ts";
+import { Faults, type FaultRecord } from "./faults.ts";
 import { ChaosMembers, type ChaosMember } from "./members.ts";
+import { NamespaceNetwork } from "./namespace-network.ts";
+import type { NetworkKind } from "./network.ts";
+import { ProxyNetwork } from "./proxy-network.ts";
 
 /** How long the members may take to be ready and to agree, once everything has healed. */
 const RECOVERY_MS = 60_000;
 const LOOK_MS = 50;
+/** A write must have no answer for so long while all links are held. */
+const HELD_MS = 300;
 /** How many members there may be at a time, besides the founders. */
 const OTHERS = 2;
 
 export interface RunOptions {
   readonly seed: number;
+  readonly network: NetworkKind;
   readonly seconds: number;
   /** Each snapshot has at least so much. */
   readonly megabytes: number;
@@ -29,7 +35,8 @@ export interface RunOptions {
 export interface RunResult {
   readonly history: History;
   readonly changes: readonly DataChange[];
-  readonly faults: ReadonlyMap<string, number>;
+  readonly faults: readonly FaultRecord[];
+  readonly snapshots: { readonly begun: number; readonly installed: number };
 }
 
 /** A run has found something. Its directory holds the data, the logs and all calls. */
@@ -41,11 +48,18 @@ export class RunFailure extends Error {
 }
 
 /** Runs one cluster. Rejects with a RunFailure if it has broken a promise. */
-export async function runChaos({ seed, seconds, megabytes }: RunOptions): Promise<RunResult> {
+export async function runChaos(options: RunOptions): Promise<RunResult> {
+  const { seed } = options;
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-chaos-"));
   const run = new Run(directory, new SimRandom(seed));
+  // The members are killed before close() first waits, so this works in a process that exits.
+  const onExit = (): void => {
+    void run.close();
+    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+  };
+  process.on("exit", onExit);
   try {
-    const result = await run.run(seconds, megabytes);
+    const result = await run.run(options);
     await run.close();
     rmSync(directory, { recursive: true, force: true });
     return result;
@@ -54,6 +68,8 @@ export async function runChaos({ seed, seconds, megabytes }: RunOptions): Promis
     run.note(String(error));
     run.keepCalls();
     throw new RunFailure(error, seed, directory);
+  } finally {
+    process.off("exit", onExit);
   }
 }
 
@@ -73,24 +89,28 @@ class Run {
     appendFileSync(path.join(this.#directory, "run.log"), `${new Date().toISOString()} ${text}\n`);
   };
 
-  async run(seconds: number, megabytes: number): Promise<RunResult> {
+  async run({ network, seconds, megabytes }: RunOptions): Promise<RunResult> {
     const founders = 3 + this.#random.below(3);
-    const members = await ChaosMembers.start({
+    const names = Array.from({ length: founders + OTHERS }, (_, i) => `n${i + 1}`);
+    const members = new ChaosMembers({
       directory: this.#directory,
-      founders,
-      others: OTHERS,
+      network: await (network === "proxy" ? ProxyNetwork.open(names) : NamespaceNetwork.open(names, this.#directory)),
+      names,
+      founders: names.slice(0, founders),
       note: this.note,
       onTold: (told) => this.#clients?.onTold(told),
       onFinding: (finding) => {
         this.note(finding);
         this.#findings.push(finding);
       },
-      onMembers: (started) => (this.#members = started),
     });
+    this.#members = members;
+    await members.start();
     const clients = new ChaosClients(members, this.#random.split("clients"));
     this.#clients = clients;
     await clients.prepare(megabytes);
-    clients.start(1);
+    await this.#proveNetwork(members);
+    clients.start();
     const faults = new Faults(members, { random: this.#random.split("faults"), note: this.note });
     faults.begin();
     for (const until = performance.now() + seconds * 1_000; performance.now() < until && this.#findings.length === 0;) await sleep(LOOK_MS);
@@ -101,7 +121,8 @@ class Run {
     const changes = await this.#settle(members, clients);
     this.#throwFindings();
     checkHistory(clients.history, changes);
-    return { history: clients.history, changes, faults: faults.counts };
+    const snapshots = { begun: members.snapshots("begun"), installed: members.snapshots("installed") };
+    return { history: clients.history, changes, faults: faults.happened, snapshots };
   }
 
   async close(): Promise<void> {
@@ -129,6 +150,15 @@ class Run {
       await sleep(LOOK_MS);
     }
     throw new CheckFailure("recovery", `${what}: not within ${RECOVERY_MS / 1_000} s after the last fault`);
+  }
+
+  /** If the members had a way around the network's faults, a run would pass and prove nothing. */
+  async #proveNetwork({ wanted, network }: ChaosMembers): Promise<void> {
+    const directions = wanted.flatMap((from) => wanted.filter((to) => to !== from).map((to) => [from.name, to.name] as const));
+    await network.withFault({ kind: "held" }, directions, async () => {
+      const isWritten = await Promise.race([this.#write(wanted[0]!), sleep(HELD_MS, false)]);
+      if (isWritten) throw new CheckFailure("network", "a write was acknowledged although all links were held");
+    });
   }
 
   /** All members must be ready, and each must accept a write. */
@@ -173,30 +203,12 @@ class Run {
       );
       hashes.set(name, hash.value);
     }
-    if (new Set(hashes.values()).size > 1) throw new CheckFailure("hash", `the members differ: ${JSON.stringify([...hashes])}`);
-    return this.#history(
-      nodes.map(({ node }) => node),
-      revision,
-    );
-  }
-
-  /**
-   * Returns the whole history of the data. All members must tell the same, as far as they have it.
-   */
-  async #history(nodes: readonly NonNullable<ChaosMember["node"]>[], revision: number): Promise<readonly DataChange[]> {
-    const told = await Promise.all(
-      nodes.map(async (node) => {
-        const from = Math.max(2, await node.ask<number>({ kind: "beginning" }));
-        return node.ask<readonly DataChange[]>({ kind: "changes", from, through: revision });
-      }),
-    );
-    const longest = told.reduce((one, other) => (other.length > one.length ? other : one), []);
-    const texts = longest.map((change) => JSON.stringify(change));
-    for (const [i, changes] of told.entries()) {
-      const begins = longest.length - changes.length;
-      const at = changes.findIndex((change, place) => JSON.stringify(change) !== texts[begins + place]);
-      if (at >= 0) throw new CheckFailure("history", `${nodes[i]?.name} has another history at revision ${changes[at]?.revision}`);
+    checkHashes(hashes);
+    const histories = new Map<string, readonly DataChange[]>();
+    for (const { name, node } of nodes) {
+      const from = Math.max(2, await node.ask<number>({ kind: "beginning" }));
+      histories.set(name, await node.ask<readonly DataChange[]>({ kind: "changes", from, through: revision }));
     }
-    return longest;
+    return commonHistory(histories);
   }
 }

@@ -19,8 +19,12 @@ const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSyn
 
 function fault(): readonly [kind: string, ms: number] {
   if (!existsSync(order)) return ["", 0];
-  const [kind = "", ms = "0"] = readFileSync(order, "utf8").split(" ");
-  return [kind, Number(ms)];
+  try {
+    const [kind = "", ms = "0"] = readFileSync(order, "utf8").split(" ");
+    return [kind, Number(ms)];
+  } catch {
+    return ["", 0]; // The fault has just ended.
+  }
 }
 
 const failure = (code: string): Error => Object.assign(new Error(`${code}: the test has ordered this`), { code });
@@ -31,7 +35,7 @@ function refuseGrowth(file: number, bytes: number): void {
 
 fs.fdatasyncSync = (file) => {
   const [kind, ms] = fault();
-  if (kind === "stall") rmSync(order);
+  if (kind === "stall") rmSync(order, { force: true });
   if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, ms);
   if (kind === "failing") throw failure("EIO");
   fdatasyncSync(file);

@@ -1,13 +1,26 @@
 /**
  * This is the engine's own worker. It finds the disk worker beside it, whose disk can have faults.
  *
- * The environment variable ROUTES can send the links to other members through a proxy. It is JSON,
- * and gives for each port of a member the port of the proxy.
+ * The thread has no environment variables. So a process gives it a FaultySetup with
+ * `setEnvironmentData("faulty", setup)`.
  */
 import { syncBuiltinESMExports } from "node:module";
 import net, { type NetConnectOpts } from "node:net";
+import { getEnvironmentData, workerData } from "node:worker_threads";
+import type { NodeOptions } from "../../node/context/node-options.ts";
+import type { WorkerStart } from "../../node/threads/worker.ts";
 
-const routes = JSON.parse(process.env["ROUTES"] ?? "{}") as Readonly<Record<string, number>>;
+export interface FaultySetup {
+  /** For each port at which a member listens, the port of the proxy that leads there. */
+  readonly routes?: Readonly<Record<string, number>>;
+  /** How long the log may be before its beginning is discarded. */
+  readonly logBytes?: number;
+}
+
+const { routes = {}, logBytes = 0 } = (getEnvironmentData("faulty") ?? {}) as FaultySetup;
+const shortLog: Partial<NodeOptions> = { snapshotLogBytesMin: logBytes, logSegmentBytes: logBytes / 2 };
+if (logBytes > 0) Object.assign((workerData as WorkerStart).options, shortLog);
+
 const { connect } = net;
 net.connect = ((options: NetConnectOpts, onReady?: () => void) =>
   connect("port" in options ? { ...options, port: routes[options.port] ?? options.port } : options, onReady)) as typeof connect;

@@ -3,19 +3,14 @@
  * in this process. So a link can be cut, held or slowed down, each direction by itself.
  *
  * There is one port for each pair of members, because a proxy cannot see who has dialled it. The
- * members' threads find these ports in ROUTES (../faulty/worker.ts).
+ * members' threads dial these ports instead (../faulty/worker.ts).
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
+import { freeAddresses } from "../../host/node-free-ports.ts";
+import type { ChaosNetwork, LinkDirection, LinkFault, NetworkPlace } from "./network.ts";
 
-/** Says what happens to the bytes that one member sends to another. */
-export type Condition =
-  | { readonly kind: "open" }
-  /** They wait. Nobody is told, as when a cable is pulled. */
-  | { readonly kind: "held" }
-  /** Connections end, and new ones are refused. */
-  | { readonly kind: "cut" }
-  | { readonly kind: "slow"; readonly delayMs: number };
+type Condition = LinkFault | { readonly kind: "open" };
 
 const OPEN: Condition = { kind: "open" };
 /** The most bytes that wait in the proxy. Then the sender has to wait, too. */
@@ -76,25 +71,26 @@ interface Connection {
   end(): void;
 }
 
-export class Links {
+export class ProxyNetwork implements ChaosNetwork {
   readonly #conditions = new Map<string, Condition>();
   readonly #connections = new Set<Connection>();
   readonly #servers: Server[] = [];
-  readonly #routes = new Map<string, Record<string, number>>();
+  readonly #places = new Map<string, NetworkPlace>();
 
-  /** `addresses` has the address of each member that there may ever be. */
-  static async open(addresses: Readonly<Record<string, string>>): Promise<Links> {
-    const links = new Links();
-    const names = Object.keys(addresses);
+  /** `names` has each member that there may ever be. */
+  static async open(names: readonly string[]): Promise<ProxyNetwork> {
+    const network = new ProxyNetwork();
+    const peers = await freeAddresses(names);
+    const clients = await freeAddresses(names);
     for (const from of names) {
       const routes: Record<string, number> = {};
-      links.#routes.set(from, routes);
       for (const to of names) {
-        const port = Number(addresses[to]?.split(":")[1]);
-        if (from !== to) routes[port] = await links.#listen(from, to, port);
+        const port = Number(peers[to]?.split(":")[1]);
+        if (from !== to) routes[port] = await network.#listen(from, to, port);
       }
+      network.#places.set(from, { peer: { listen: peers[from]! }, clientAddress: clients[from]!, launcher: [], routes });
     }
-    return links;
+    return network;
   }
 
   async #listen(from: string, to: string, port: number): Promise<number> {
@@ -134,13 +130,18 @@ export class Links {
     return this.#condition(one, other).kind === "cut" || this.#condition(other, one).kind === "cut";
   }
 
-  /** For each port at which a member listens, the port at which this member reaches it. */
-  routes(from: string): Readonly<Record<string, number>> {
-    return this.#routes.get(from) ?? {};
+  placeOf(name: string): NetworkPlace {
+    return this.#places.get(name)!;
+  }
+
+  async withFault(fault: LinkFault, directions: readonly LinkDirection[], meanwhile: () => Promise<void>): Promise<void> {
+    for (const [from, to] of directions) this.#set(from, to, fault);
+    await meanwhile();
+    for (const [from, to] of directions) this.#set(from, to, OPEN);
   }
 
   /** Sets the condition of what `from` sends to `to`. */
-  set(from: string, to: string, condition: Condition): void {
+  #set(from: string, to: string, condition: Condition): void {
     this.#conditions.set(`${from} ${to}`, condition);
     for (const connection of this.#connections) {
       const { from: one, to: other } = connection;
@@ -149,14 +150,12 @@ export class Links {
     }
   }
 
-  /** Ends the connections between two members, as when a router has forgotten them. */
-  reset(one: string, other: string): void {
-    for (const connection of this.#connections)
-      if ([one, other].includes(connection.from) && [one, other].includes(connection.to)) connection.end();
+  async reset(): Promise<void> {
+    for (const connection of this.#connections) connection.end();
   }
 
-  close(): void {
+  close(): Promise<void> {
     for (const server of this.#servers) server.close();
-    for (const connection of this.#connections) connection.end();
+    return this.reset();
   }
 }

@@ -1,0 +1,114 @@
+/** Shows that the faults of both networks are real, and that namespaces leave nothing behind. */
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { createInterface } from "node:readline";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { NamespaceNetwork, whyNoNamespaces } from "./namespace-network.ts";
+import type { ChaosNetwork } from "./network.ts";
+import { ProxyNetwork } from "./proxy-network.ts";
+
+const skip = (await whyNoNamespaces()) ?? false;
+const timeout = 60_000;
+
+/** This program sends its input to its peer. It prints what it receives, and when a link ends. */
+const TALKER = `
+  const net = require("node:net");
+  const [own, peer] = process.argv.slice(1).map((address) => address.split(":"));
+  const port = JSON.parse(process.env.ROUTES)[peer[1]] ?? peer[1];
+  const print = (socket) => socket.on("error", () => {}).on("data", (bytes) => process.stdout.write(bytes));
+  net.createServer(print).listen(own[1], own[0], () => console.log("listens"));
+  let link;
+  const onClose = () => { link = undefined; console.log("ended"); };
+  process.stdin.on("data", (bytes) => (link ??= print(net.connect(port, peer[0])).on("close", onClose)).write(bytes));
+  process.stdin.on("end", () => process.exit());
+`;
+
+interface Talker {
+  say(line: string): void;
+  hear(): Promise<unknown>;
+}
+
+async function startTalker(t: TestContext, network: ChaosNetwork, names: readonly [own: string, peer: string]): Promise<Talker> {
+  const { launcher, routes } = network.placeOf(names[0]);
+  const [program, ...words] = [...launcher, process.execPath, "-e", TALKER];
+  const addresses = names.map((name) => network.placeOf(name).peer.listen);
+  const child = spawn(program, [...words, ...addresses], { env: { ...process.env, ROUTES: JSON.stringify(routes) } });
+  t.after(() => child.kill("SIGKILL"));
+  const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+  await lines.next();
+  return { say: (line) => void child.stdin.write(`${line}\n`), hear: async () => (await lines.next()).value as unknown };
+}
+
+async function tryFaults(t: TestContext, network: ChaosNetwork): Promise<void> {
+  t.after(() => network.close());
+  const [a, b] = await Promise.all([startTalker(t, network, ["a", "b"]), startTalker(t, network, ["b", "a"])]);
+  const passes = async (from: Talker, to: Talker, line: string): Promise<void> => {
+    from.say(line);
+    assert.equal(await to.hear(), line);
+  };
+  await network.withFault({ kind: "slow", delayMs: 100 }, [["a", "b"]], async () => {
+    const began = performance.now();
+    await passes(a, b, "x".repeat(24 << 10));
+    assert.ok(performance.now() - began >= 99);
+  });
+  await network.withFault({ kind: "cut" }, [["a", "b"]], async () => {
+    assert.equal(await a.hear(), "ended");
+    a.say("refused");
+    assert.equal(await a.hear(), "ended");
+  });
+  await passes(a, b, "healed");
+  const held = b.hear();
+  await network.withFault({ kind: "held" }, [["a", "b"]], async () => {
+    a.say("held");
+    await passes(b, a, "the other way");
+    assert.equal(await Promise.race([held, sleep(100, "nothing")]), "nothing");
+  });
+  assert.equal(await held, "held");
+  await network.reset();
+  assert.deepEqual([await a.hear(), await b.hear()], ["ended", "ended"]);
+}
+
+test("the proxy slows, cuts and resets links, and holds one direction", { timeout }, async (t) =>
+  tryFaults(t, await ProxyNetwork.open(["a", "b"])),
+);
+
+test("namespaces slow, cut and reset links, and hold one direction", { timeout, skip }, async (t) =>
+  tryFaults(t, await NamespaceNetwork.open(["a", "b"], tmpdir())),
+);
+
+/** This program pauses a process on a machine, and prints all processes that are in namespaces. */
+const OWNER = `
+  import { spawn } from "node:child_process";
+  import { NamespaceRouter } from ${JSON.stringify(new URL("namespaces.js", import.meta.url))};
+  const router = await NamespaceRouter.open();
+  const { namespace } = await router.addMachine();
+  const [program, ...words] = namespace.launcher;
+  const member = spawn(program, [...words, "sh", "-c", "echo; exec sleep 100"]);
+  member.stdout.once("data", () => {
+    member.kill("SIGSTOP");
+    console.log(JSON.stringify([router.namespace.pid, namespace.pid, member.pid]));
+  });
+`;
+
+function isInOtherNamespace(pid: number): boolean {
+  try {
+    return readlinkSync(`/proc/${pid}/ns/net`) !== readlinkSync("/proc/self/ns/net");
+  } catch {
+    return false; // The process has ended.
+  }
+}
+
+for (const signal of ["SIGINT", "SIGKILL"] as const) {
+  test(`no namespace is left after ${signal}, even if a member was paused`, { timeout, skip }, async (t) => {
+    const owner = spawn(process.execPath, ["--input-type=module", "-e", OWNER]);
+    t.after(() => owner.kill("SIGKILL"));
+    const pids = JSON.parse(String(await once(owner.stdout, "data"))) as readonly number[];
+    assert.deepEqual(pids.map(isInOtherNamespace), [true, true, true]);
+    owner.kill(signal);
+    while (pids.some(isInOtherNamespace)) await sleep(10, undefined, { signal: t.signal });
+  });
+}
