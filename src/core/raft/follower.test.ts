@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { idOf, TestCluster } from "./test/cluster.ts";
+import { commandEntry, idOf, TestCluster } from "./test/cluster.ts";
 
 test("at feature level 1, whose heartbeats do not tell all that is committed, a member that lags has not caught up", () => {
   const member = new TestCluster({ letters: "ABC" }).member("A");
@@ -11,4 +11,20 @@ test("at feature level 1, whose heartbeats do not tell all that is committed, a 
   member.step({ kind: "AppendEntries", ...envelope, prevLogIndex: 0, prevLogTerm: 0, commitIndex: 500, entries: [] });
   member.step(heartbeat);
   assert.equal(member.raft.hasCaughtUp, false);
+});
+
+test("a member that took long to catch up also needs what was committed meanwhile", () => {
+  const member = new TestCluster({ letters: "ABC" }).member("A");
+  const envelope = { from: idOf("B"), to: member.id, term: 2 };
+  /** The leader has committed up to `commitIndex`, and the member gets the entries up to `length`. */
+  const hear = (length: number, commitIndex: number): boolean => {
+    const entries = Array.from({ length }, (_, at) => commandEntry({ index: at + 1, term: 2 }));
+    member.advance(100);
+    member.step({ kind: "AppendEntries", ...envelope, prevLogIndex: 0, prevLogTerm: 0, commitIndex, entries });
+    member.raft.onApplied(length);
+    member.step({ kind: "Heartbeat", ...envelope, commitIndex: length, leaderCommitIndex: commitIndex, round: 1, clockMs: 0 });
+    return member.raft.hasCaughtUp;
+  };
+  for (let committed = 10; committed < 50; committed++) hear(0, committed);
+  assert.deepEqual([hear(10, 50), hear(50, 51)], [false, true]);
 });

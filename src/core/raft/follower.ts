@@ -12,6 +12,9 @@ import { configurationOf } from "./membership.ts";
 import type { AppendEntries, Heartbeat } from "./message.ts";
 import type { RaftState } from "./state.ts";
 
+/** After this many rounds a member counts as caught up, even if it always lags. */
+const CATCH_UP_ROUNDS_MAX = 5;
+
 /** Takes the entries of a message, or refuses them. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {
   if (!isWellFormedAppend(message)) return;
@@ -59,12 +62,26 @@ function takeFrom(state: RaftState, message: AppendEntries): void {
  * higher than what the leader knows this log to hold. A heartbeat with round 0 asks for no answer.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
-  state.catchUpIndex ??= leaderCommitOf(state, message);
+  followCatchUp(state, message);
   if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot)
     state.commitTo(Math.min(message.commitIndex, state.log.lastIndex));
   if (Number.isSafeInteger(message.clockMs)) state.leaseClock.onHeard(message.clockMs, state.now);
   if (message.round === 0) return;
   state.send({ kind: "HeartbeatReply", from: state.id, to: message.from, term: state.term, round: message.round });
+}
+
+/**
+ * A member catches up in rounds (thesis 4.2.1). If one takes longer than an election timeout, much
+ * may have been written meanwhile, so another one follows.
+ */
+function followCatchUp(state: RaftState, message: Heartbeat): void {
+  const { catchUp, now } = state;
+  if (catchUp !== undefined && state.appliedIndex < catchUp.index) {
+    catchUp.isLate = now > catchUp.since + state.timing.electionTimeoutMs && catchUp.round < CATCH_UP_ROUNDS_MAX;
+  } else if (catchUp === undefined || catchUp.isLate) {
+    const index = leaderCommitOf(state, message);
+    if (index !== undefined) state.catchUp = { index, since: now, round: (catchUp?.round ?? 0) + 1, isLate: false };
+  }
 }
 
 /**

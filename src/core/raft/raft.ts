@@ -104,8 +104,8 @@ export class Raft {
    * leader. A member that was away for long may lack much.
    */
   get hasCaughtUp(): boolean {
-    const { role, catchUpIndex, appliedIndex } = this.#state;
-    return role === "leader" || (catchUpIndex !== undefined && appliedIndex >= catchUpIndex);
+    const { role, catchUp, appliedIndex } = this.#state;
+    return role === "leader" || (catchUp !== undefined && !catchUp.isLate && appliedIndex >= catchUp.index);
   }
 
   get commitIndex(): number {

@@ -23,7 +23,7 @@ export function becomeFollower(state: RaftState, term: number, leader: MemberId 
   leaveRole(state);
   state.role = "follower";
   state.leader = leader;
-  state.catchUpIndex = undefined;
+  state.catchUp = undefined;
   resetElectionTimer(state);
 }
 

@@ -71,9 +71,10 @@ export class RaftState {
   transfer: Transfer | undefined;
 
   /**
-   * What was committed when this follower found its leader. Undefined until the leader has said it.
+   * The round in which this follower catches up with its leader: what was committed when it began,
+   * and whether another must follow. Undefined until the leader has said what is committed.
    */
-  catchUpIndex: number | undefined;
+  catchUp: { readonly index: number; readonly since: number; readonly round: number; isLate: boolean } | undefined;
   /** What was committed, as the last append or offer of a snapshot has said. */
   offeredIndex: number | undefined;
 
