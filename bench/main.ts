@@ -20,6 +20,7 @@ import { startFloor, type Floor } from "./floor.ts";
 import { measureHop } from "./hop-floor.ts";
 import { besideSnapshot, joiningNodes, rollingRestart, stoppedLeader, withoutLeader, type Setting } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
+import { measureLocks } from "./locks.ts";
 import { measure, type Measured } from "./measure.ts";
 import { goalsTable, isReached, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
 import type { Deleted, Member, Members, Memory, Operation, Stalls, Watchers } from "./work.ts";
@@ -449,6 +450,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   slow: () => absolute("Three nodes, durable, 2 ms added to each sync", { nodes: 3, mode: "slow" }, writes),
   txn: () => besidePuts("Three nodes, durable, transactions", txns),
   watch: () => besidePuts("Three nodes, durable, watched", watched),
+  locks: () => measureLocks(setting),
   store: besideMemory,
   keys: manyKeys,
   increment: () => measureIncrements(setting),

@@ -3,8 +3,10 @@
 //
 //	clientv3-peer ENDPOINT[,ENDPOINT...]
 //	clientv3-peer sync ENDPOINT
+//	clientv3-peer compete ENDPOINT
 //
 // The second form learns the endpoints of a cluster of three members from one of them, and uses each.
+// The third takes turns with other programs at a lock and an election.
 package main
 
 import (
@@ -35,6 +37,10 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
+	if os.Args[1] == "compete" {
+		compete(os.Args[2])
+		return
+	}
 	if os.Args[1] == "sync" {
 		endpoints(os.Args[2])
 		fmt.Println("ok")
@@ -54,6 +60,30 @@ func main() {
 	elections(ctx, client)
 	operator(ctx, client)
 	fmt.Println("ok")
+}
+
+func compete(endpoint string) {
+	client := must(clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 5 * time.Second}))
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Second)
+	defer cancel()
+	session := must(concurrency.NewSession(client))
+	addLetter := func(key string) {
+		turns := string(must(client.Get(ctx, key)).Kvs[0].Value)
+		time.Sleep(5 * time.Millisecond)
+		must(client.Put(ctx, key, turns+"g"))
+	}
+	mutex, election := concurrency.NewMutex(session, "lock"), concurrency.NewElection(session, "election")
+	for turn := 0; turn < 10; turn++ {
+		check(mutex.Lock(ctx) == nil, "lock")
+		addLetter("lock-turns")
+		check(mutex.Unlock(ctx) == nil, "unlock")
+	}
+	for turn := 0; turn < 10; turn++ {
+		check(election.Campaign(ctx, "g") == nil, "campaign")
+		addLetter("election-turns")
+		check(election.Resign(ctx) == nil, "resign")
+	}
 }
 
 func endpoints(first string) {

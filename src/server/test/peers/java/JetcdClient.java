@@ -36,7 +36,7 @@ import java.util.concurrent.atomic.AtomicInteger;
  * Uses a server as programs in Java do, through jetcd. If something is wrong, it prints a line that
  * says what, and exits with 1.
  *
- * <p>JetcdClient HOST:PORT
+ * <p>JetcdClient [compete] HOST:PORT
  */
 public final class JetcdClient {
   private static final long WAIT_SECONDS = 15;
@@ -239,7 +239,32 @@ public final class JetcdClient {
     check(await(client.getMaintenanceClient().snapshot(file)) == file.size() && file.size() % 512 == 32, "snapshot of", file.size());
   }
 
+  private static void addLetter(KV kv, String key) throws Exception {
+    String turns = text(await(kv.get(bytes(key))).getKvs().get(0).getValue());
+    Thread.sleep(5);
+    await(kv.put(bytes(key), bytes(turns + "j")));
+  }
+
+  /** Takes turns with other programs at a lock and an election. */
+  private static void compete(Client client) throws Exception {
+    long lease = await(client.getLeaseClient().grant(120)).getID();
+    for (int turn = 0; turn < 10; turn++) {
+      var held = client.getLockClient().lock(bytes("lock"), lease).get();
+      addLetter(client.getKVClient(), "lock-turns");
+      await(client.getLockClient().unlock(held.getKey()));
+    }
+    for (int turn = 0; turn < 10; turn++) {
+      var elected = client.getElectionClient().campaign(bytes("election"), lease, bytes("j")).get();
+      addLetter(client.getKVClient(), "election-turns");
+      await(client.getElectionClient().resign(elected.getLeader()));
+    }
+  }
+
   public static void main(String[] args) throws Exception {
+    if (args[0].equals("compete")) {
+      compete(Client.builder().endpoints("http://" + args[1]).build());
+      Runtime.getRuntime().halt(0);
+    }
     try (Client client = Client.builder().endpoints("http://" + args[0]).build()) {
       keys(client.getKVClient());
       transactions(client.getKVClient());

@@ -4,6 +4,7 @@ If something is wrong, it prints a line that says what, and exits with 1.
 
     client.py HOST:PORT
     client.py gateway HOST:PORT
+    client.py compete HOST:PORT
 
 The second form uses etcd3-py, another package with the same name, which sends JSON to the gateway.
 Python must find it before the first one.
@@ -13,6 +14,7 @@ import os
 import queue
 import sys
 import threading
+import time
 
 # The package has code that was generated for an older protobuf. It works only with the Python version
 # of protobuf.
@@ -251,6 +253,28 @@ def recipes(client, address):
     channel.close()
 
 
+def compete(client):
+    """Takes turns with other programs at a lock and an election.
+
+    The package's own lock is the single key /locks/NAME, which excludes no client of another package.
+    So this calls the services of the server over the package's channel.
+    """
+    def call(name, request):
+        return client.channel.unary_unary(name, request_serializer=encode, response_deserializer=decode)(request, timeout=100)
+
+    lease = client.lease(120)
+    for name, acquire, release in (
+        (b"lock", "/v3lockpb.Lock/Lock", "/v3lockpb.Lock/Unlock"),
+        (b"election", "/v3electionpb.Election/Campaign", "/v3electionpb.Election/Resign"),
+    ):
+        for _ in range(10):
+            held = call(acquire, {1: name, 2: lease.id})
+            turns = client.get(name + b"-turns")[0]
+            time.sleep(0.005)
+            client.put(name + b"-turns", turns + b"p")
+            call(release, {1: held[2]})
+
+
 def operator(client):
     members = list(client.members)
     check(len(members) == 1 and members[0].name != "" and len(members[0].client_urls) == 1, "members")
@@ -314,6 +338,9 @@ def main():
         print("ok")
         return
     client = etcd3.client(host=host, port=int(port), timeout=WAIT_SECONDS)
+    if sys.argv[1] == "compete":
+        compete(client)
+        return
     for part in (keys, transactions, watches, leases, locks, operator):
         part(client)
     recipes(client, sys.argv[-1])

@@ -1,0 +1,59 @@
+/**
+ * A member of the engine whose process takes locks.
+ *
+ *   node lock-member.js OPTIONS        the options of Engine.open, as JSON
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { serveOrders, type CommonOrder } from "#process-cluster";
+import { Engine, type EngineOptions } from "d-engine";
+import { runLoad } from "./load.ts";
+
+export type LockOrder =
+  | { readonly kind: "ownLocks"; readonly clients: number; readonly seconds: number }
+  | { readonly kind: "takeTurns"; readonly turns: number }
+  | CommonOrder;
+
+/** One holding of the shared lock. All processes of a machine read the same clock. */
+export interface Holding {
+  readonly pid: number;
+  readonly acquiredAtMs: number;
+  readonly releasedAtMs: number;
+  /** How long a put took that was made under the lock. */
+  readonly writeMs: number;
+}
+
+/** The holder waits this long before its put and before its release. So both find an idle cluster. */
+const IDLE_MS = 5;
+
+const nowMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000;
+const engine = await serveOrders(() => Engine.open(JSON.parse(process.argv[2] ?? "{}") as EngineOptions), answer);
+
+async function answer(order: LockOrder): Promise<unknown> {
+  switch (order.kind) {
+    case "leader":
+      await engine.waitReady({ timeoutMs: 60_000 });
+      return { isLeader: engine.isLeader(), term: (await engine.maintenance.status()).term };
+    case "ownLocks":
+      return runLoad(order, async (client) => (await engine.lock(`own-${client}`)).release());
+    case "takeTurns": {
+      const holdings: Holding[] = [];
+      while (holdings.length < order.turns) holdings.push(await hold());
+      return holdings;
+    }
+    case "close":
+      return engine.close();
+  }
+}
+
+async function hold(): Promise<Holding> {
+  const lock = await engine.lock("shared");
+  const acquiredAtMs = nowMs();
+  await sleep(IDLE_MS);
+  const writtenAtMs = nowMs();
+  await engine.put("written", "value");
+  const writeMs = nowMs() - writtenAtMs;
+  await sleep(IDLE_MS);
+  const releasedAtMs = nowMs();
+  await lock.release();
+  return { pid: process.pid, acquiredAtMs, releasedAtMs, writeMs };
+}

@@ -1,0 +1,86 @@
+/** Measures locks on three nodes: their rate beside npm's etcd3 on a real etcd, and their handover. */
+import { spawnSync } from "node:child_process";
+import { ProcessCluster, type NodeProcess } from "#process-cluster";
+import { Servers } from "#servers";
+import { Etcd3 } from "etcd3";
+import type { Setting } from "./interruptions.ts";
+import { runLoad, type LoadResult } from "./load.ts";
+import type { Holding, LockOrder } from "./lock-member.ts";
+import { median, round, summarize } from "./report.ts";
+
+type LockMember = NodeProcess<LockOrder>;
+
+const CALLERS = 100;
+/** The variable is the one that the tests use for an etcd that is newer than the system's. */
+const ETCD = process.env["NEWEST_ETCD"] ?? "etcd";
+
+export async function measureLocks(setting: Setting): Promise<void> {
+  const program = new URL("lock-member.js", import.meta.url);
+  const cluster = await ProcessCluster.create<LockOrder>({ directoryPrefix: setting.directoryPrefix, nodes: 3, program });
+  try {
+    await cluster.start();
+    const leader = await cluster.leader();
+    const followers = cluster.nodes.filter((node) => node !== leader);
+    setting.print("\nLocks, three nodes, durable");
+    await ownLocks(setting, leader);
+    await handovers(setting, "leader and follower", [leader, followers[0]!]);
+    await handovers(setting, "two followers", followers);
+  } finally {
+    await cluster.close();
+  }
+}
+
+/** Both sides call their leader. They take turns, and the first two rounds do not count. */
+async function ownLocks({ quick, print, goals, directoryPrefix }: Setting, leader: LockMember): Promise<void> {
+  const load = { clients: CALLERS, seconds: quick ? 1 : 3 };
+  const rateOf = ({ operations, failures, seconds }: LoadResult): number => (operations - failures) / seconds;
+  const ends: (() => unknown)[] = [];
+  try {
+    const etcd = await startEtcd(directoryPrefix, ends);
+    const ours: number[] = [];
+    const theirs: number[] = [];
+    for (let turn = 0; turn < (quick ? 5 : 7); turn++) {
+      ours.push(rateOf(await leader.ask<LoadResult>({ kind: "ownLocks", ...load })));
+      if (etcd !== undefined) theirs.push(rateOf(await runLoad(load, async (at) => (await etcd.lock(`own-${at}`).acquire()).release())));
+    }
+    print(`  ${CALLERS} callers with a lock each, acquire and release: ${round(median(ours.slice(2)))} per second`);
+    if (etcd === undefined) return print("  there is no etcd on this machine to compare with");
+    const name = `etcd3 on etcd ${(await etcd.maintenance.status()).version}`;
+    print(`  the same through ${name}: ${round(median(theirs.slice(2)))} per second`);
+    const ratios = ours.map((rate, at) => rate / theirs[at]!).slice(2);
+    goals.push(summarize(`locks of ${CALLERS} callers, against ${name}`, ratios, { unit: "x", required: 3, bound: "least" }));
+  } finally {
+    for (const end of ends.toReversed()) await end();
+  }
+}
+
+/** Starts three members with etcd's defaults, and returns a client of their leader. */
+async function startEtcd(directoryPrefix: string, ends: (() => unknown)[]): Promise<Etcd3 | undefined> {
+  if (spawnSync(ETCD, ["--version"]).error !== undefined) return undefined;
+  const servers = await Servers.start({ after: (end) => ends.push(end) }, ETCD, 3, { directoryPrefix, flags: () => [] });
+  for (const hosts of servers.addresses) {
+    const client = new Etcd3({ hosts });
+    ends.push(() => client.close());
+    const { leader, header } = await client.maintenance.status();
+    if (leader === header.member_id) return client;
+  }
+  throw new Error("no member of etcd leads");
+}
+
+/** A handover lasts from the call of release() in one process until lock() resolves in the other. */
+async function handovers({ quick, print, goals }: Setting, name: string, pair: readonly LockMember[]): Promise<void> {
+  const rounds: { readonly handoverMs: number; readonly writeMs: number }[] = [];
+  for (let turn = 0; turn <= (quick ? 3 : 5); turn++) {
+    const each = await Promise.all(pair.map((member) => member.ask<Holding[]>({ kind: "takeTurns", turns: quick ? 30 : 100 })));
+    const all = each.flat().toSorted((a, b) => a.acquiredAtMs - b.acquiredAtMs);
+    const passed = all.slice(1).map((to, at) => ({ from: all[at]!, to }));
+    // The two directions differ. So each has its own median, and the two are averaged.
+    const directions = each.map(([own]) => passed.filter(({ from, to }) => from.pid === own!.pid && to.pid !== from.pid));
+    const handoverMs = median(directions.map((list) => median(list.map(({ from, to }) => to.acquiredAtMs - from.releasedAtMs))));
+    if (turn > 0) rounds.push({ handoverMs, writeMs: median(each.map((list) => median(list.map(({ writeMs }) => writeMs)))) });
+  }
+  const [handover, write] = (["handoverMs", "writeMs"] as const).map((what) => round(median(rounds.map((one) => one[what]))));
+  print(`  handover between ${name}: ${handover} ms; a put of the same processes: ${write} ms`);
+  const ratios = rounds.map(({ handoverMs, writeMs }) => handoverMs / writeMs);
+  goals.push(summarize(`handover of a lock between ${name}, against a write`, ratios, { unit: "x", required: 2, bound: "most" }));
+}
