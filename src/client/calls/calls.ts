@@ -408,9 +408,12 @@ export class Calls {
   }
 
   #post(message: ToNode): void {
-    // This keeps the order. What was packed earlier must leave earlier.
-    this.#closeWrites();
-    this.#closeReads();
+    // This keeps the order. What was packed earlier must leave earlier. A cancellation concerns
+    // no open batch, so it may overtake them. Otherwise each released lock would be an entry of its own.
+    if (message.kind !== "cancel") {
+      this.#closeWrites();
+      this.#closeReads();
+    }
     this.#outbox.push(message);
     this.#schedule();
   }

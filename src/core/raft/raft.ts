@@ -323,6 +323,7 @@ export class Raft {
   awaitCommit(peer: MemberId, index: number): void {
     const progress = this.#state.progress.get(peer);
     if (progress !== undefined) progress.commitAwaited = Math.max(progress.commitAwaited, index);
+    if (progress !== undefined && index <= this.#state.commitIndex) this.#state.flushNeeded = true;
   }
 
   /**

@@ -113,10 +113,19 @@ export class Applier implements TurnPart {
 
   poll(raft: Raft, now: number): void {
     this.#isReplaced = false;
+    const deleted = this.#state.kv?.leasedKeysDeleted;
     if (this.#run()) this.#options.wake();
+    if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#hurryCommit(raft);
     this.#state.onApplied();
     if (!this.#isCaughtUp) this.#noteCaughtUp(raft, now);
     this.#options.onApplied();
+  }
+
+  /** Tells all members of the commit at once. The deleted key may be a lock for which one of them waits. */
+  #hurryCommit(raft: Raft): void {
+    const { incoming, learners } = raft.configuration;
+    for (const member of [...incoming, ...learners]) raft.awaitCommit(member, this.#state.appliedIndex);
+    this.#options.wake();
   }
 
   /** Starts what has waited until this node had caught up once. */

@@ -1,6 +1,7 @@
 /** Locks under faults, in virtual time. Some tests name a pitfall that users of another library know. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { COMMIT_DELAY_MS } from "../../../core/raft/options.ts";
 import { Engine } from "../../../index.ts";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
 import { code } from "../../test/failing.ts";
@@ -19,6 +20,31 @@ test("a free lock costs one round trip, its release another, and a waiter needs 
   const waiter = leader.lock("a");
   await sim.wait(Promise.all([lock.release(), waiter]));
   assert.equal(trips(), 2);
+});
+
+test("a hundred locks that are taken and released together are two entries of the log", async (context) => {
+  const sim = await Replicas.open(context);
+  const index = (): number => sim.inside(sim.node("n1"))!.appliedIndex;
+  const [a] = sim.engines;
+  await sim.wait(a.put("opens", "the session"));
+  const before = index();
+  await sim.wait(Promise.all(Array.from({ length: 100 }, async (_, at) => (await a.lock(`own-${at}`)).release())));
+  assert.equal(index() - before, 2);
+});
+
+test("a follower hears of a release without the delay of other commits", async (context) => {
+  const sim = await Replicas.open(context);
+  const [follower, , leader] = sim.engines;
+  sim.isolate("n2");
+  const lagsMs: number[] = [];
+  while (lagsMs.length < 21) {
+    const lock = await sim.wait(leader.lock("a"));
+    const waiter = follower.withLock("a", () => sim.now);
+    await sim.advance(50);
+    const [releasedAt, takenAt] = await sim.wait(Promise.all([lock.release().then(() => sim.now), waiter]));
+    lagsMs.push(takenAt - releasedAt);
+  }
+  assert.ok(lagsMs.toSorted((a, b) => a - b)[10]! < COMMIT_DELAY_MS, lagsMs.join());
 });
 
 test("by default a waiter outlasts a crashed holder, and waits for a live one ttlMs and five seconds", async (context) => {

@@ -263,6 +263,11 @@ export class KvMachine {
     return this.#clock;
   }
 
+  /** Rises with each deleted key that had a lease. It differs between members. */
+  get leasedKeysDeleted(): number {
+    return this.data.leasedKeysDeleted;
+  }
+
   get leases(): number {
     return this.data.leases.count;
   }

@@ -22,6 +22,8 @@ export class RevisionedData {
   #liveByteCount: number = 0;
   /** These objects are used again for each record. The table copies what it takes from them. */
   readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
+  /** Counts the keys with a lease that this object has deleted. It is no part of the replicated state. */
+  leasedKeysDeleted = 0;
   readonly #deletedRecord: { key: Uint8Array; revision: number; cause: DeletionCause };
 
   constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
@@ -107,13 +109,14 @@ export class RevisionedData {
     this.#liveByteCount -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
     table.delete(deletedRecord);
     deletedRecord.key = NOTHING;
-    this.leave(before);
+    if (this.leave(before)) this.leasedKeysDeleted++;
   }
 
-  /** Notes that `ref` is no longer the newest record of its key. */
-  protected leave(ref: RecordRef): void {
-    if (this.leases.count === 0) return;
+  /** Notes that `ref` is no longer the newest record of its key. Returns true if it had a lease. */
+  protected leave(ref: RecordRef): boolean {
+    if (this.leases.count === 0) return false;
     const lease = this.table.lease(ref);
     if (lease !== undefined) this.leases.detach(lease, ref);
+    return lease !== undefined;
   }
 }
