@@ -44,3 +44,9 @@ export interface Timer {
  * ms instead if the time is longer.
  */
 export const TIMER_MS_MAX = 2_147_483_647;
+
+/** Turns a reading of wallNow() into a Date. Simulated code may not name Date, which also tells the real time. */
+export function dateOf(wallMs: number): Date {
+  // oxlint-disable-next-line no-restricted-globals -- this reads no clock
+  return new Date(wallMs);
+}

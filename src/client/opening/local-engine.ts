@@ -115,8 +115,8 @@ export class LocalEngine extends NodeClient implements Engine {
       context,
       status,
       beginClosing: () => this.#leases.end(),
-      endStreams: (error) => {
-        this.#watches.end(error);
+      endStreams: (reason) => {
+        this.#watches.end(reason);
         // The node can also end without a call of close().
         this.#scope.close().catch(() => {}); // It does not reject.
       },

@@ -1,6 +1,7 @@
 /** Tells which errors pass by themselves, and reports the others where no caller waits. */
 import { inspect } from "node:util";
 import { EngineError } from "../../errors.ts";
+import { emitProcessWarning } from "../../host/node-process.ts";
 
 /** A step that an outage has ended is tried again after this time. */
 export const OUTAGE_PAUSE_MS = 250;
@@ -27,7 +28,7 @@ export function closedError(what: string): EngineError {
 export function warnOf(what: string, error: unknown): void {
   const warning = new Error(`${what}: ${describeThrown(error)}`, { cause: error });
   warning.name = "DEngineWarning";
-  process.emitWarning(warning);
+  emitProcessWarning(warning);
 }
 
 function describeThrown(error: unknown): string {

@@ -2,6 +2,7 @@
 import type { Clock } from "../../../host/clock.ts";
 import type { HeldContext } from "../../lock.ts";
 import { Ending } from "../ending.ts";
+import { closedError } from "../failures.ts";
 import type { Candidate } from "../locks/candidate.ts";
 
 export interface JobTurnParts {
@@ -68,6 +69,8 @@ export class JobTurn {
       if (!isEchoOf(ending, error)) this.report(error);
       return false;
     } finally {
+      // Work that the function has left behind must not outlive the lock.
+      ending.end(() => closedError("this run of the job"));
       undoEnding();
       undoLimit();
     }

@@ -111,7 +111,7 @@ export class Job implements Singleton {
       await this.#closing.sleep(clock, this.#work.restartDelayMs);
       return "failed";
     } finally {
-      await Promise.all(this.#turn?.runs ?? []);
+      if (this.#turn !== undefined) await Promise.all(this.#turn.runs);
       this.#turn = undefined;
       undo();
       await acquisition.leave();

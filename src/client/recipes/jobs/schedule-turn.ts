@@ -4,7 +4,7 @@
  * whether it has started the tick. So the next replica does not start it, and reports it.
  */
 import { EngineError } from "../../../errors.ts";
-import type { Clock } from "../../../host/clock.ts";
+import { dateOf, type Clock } from "../../../host/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedTick } from "../../job.ts";
 import { callBack } from "../failures.ts";
 import type { JobTurn } from "./job-turn.ts";
@@ -106,7 +106,7 @@ export class ScheduleTurn {
     return new Promise((resolve, reject) => {
       const run = this.#turn.run((context) => {
         resolve();
-        return work({ ...context, scheduledAt: new Date(tick) });
+        return work({ ...context, scheduledAt: dateOf(tick) });
       });
       run.catch(reject);
     });
@@ -114,7 +114,7 @@ export class ScheduleTurn {
 
   #skip(tick: number, reason: SkippedTick["reason"]): void {
     const { onSkipped } = this.#plan;
-    if (onSkipped !== undefined) callBack(() => onSkipped({ scheduledAt: new Date(tick), reason }), this.#turn.report);
+    if (onSkipped !== undefined) callBack(() => onSkipped({ scheduledAt: dateOf(tick), reason }), this.#turn.report);
   }
 
   #ticksIn({ after, until }: { readonly after: number; readonly until: number }): number[] {

@@ -1,5 +1,5 @@
 /** A job whose function runs at each tick. The interfaces Recipes and Schedule describe it. */
-import type { Clock } from "../../../host/clock.ts";
+import { dateOf, type Clock } from "../../../host/clock.ts";
 import { checkChoice, checkOptions } from "../../checks.ts";
 import type { Schedule, ScheduleOptions } from "../../job.ts";
 import { checkCallback } from "../locks/lock-request.ts";
@@ -33,7 +33,7 @@ export class ScheduledJob extends Job implements Schedule {
 
   get nextAt(): Date | undefined {
     const tick = this.#nextTick(this.#clock.wallNow());
-    return this.state === "closed" || !Number.isFinite(tick) ? undefined : new Date(tick);
+    return this.state === "closed" || !Number.isFinite(tick) ? undefined : dateOf(tick);
   }
 }
 

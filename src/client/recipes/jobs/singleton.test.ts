@@ -54,6 +54,14 @@ test("bull 308 and 484: heldMsMax moves a job that hangs, and tells its host, wh
   assert.ok(sim.now - begunAt < 10_000);
 });
 
+test("the signal of a run aborts when its function has settled, so that nothing it has started goes on", async (context) => {
+  const sim = await Replicas.open(context);
+  const signals: AbortSignal[] = [];
+  sim.engines[0].singleton("job", ({ signal }) => signals.push(signal));
+  await sim.advance(500);
+  assert.equal(signals[0]?.aborted, true);
+});
+
 test("a job that can never get its lock says why, and its signal closes it", async (context) => {
   const sim = await Replicas.open(context);
   const stop = new AbortController();

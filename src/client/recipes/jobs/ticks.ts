@@ -7,6 +7,7 @@
  */
 import type { Cron } from "croner";
 import { invalidArgument, messageOf } from "../../../errors.ts";
+import { dateOf } from "../../../host/clock.ts";
 import { checkNumber, describeValue } from "../../checks.ts";
 import type { ScheduleOptions } from "../../job.ts";
 import { checkWords } from "../locks/lock-request.ts";
@@ -52,8 +53,8 @@ function localTimesOf(expression: string): NextTick {
   try {
     const cron = new croner.Cron(expression, { utcOffset: 0, mode: "5-or-6-parts" });
     if (cron.getOnce() !== null) throw new Error("it is a date");
-    if (cron.nextRun(new Date(0)) === null) throw new Error("no day matches it");
-    return (after) => cron.nextRun(new Date(after))?.getTime() ?? Number.POSITIVE_INFINITY;
+    if (cron.nextRun(dateOf(0)) === null) throw new Error("no day matches it");
+    return (after) => cron.nextRun(dateOf(after))?.getTime() ?? Number.POSITIVE_INFINITY;
   } catch (error) {
     throw invalidArgument("cron", `${describeValue(expression)} is no expression like "0 3 * * *": ${messageOf(error)}`);
   }

@@ -1,6 +1,6 @@
 /** Checks what callers ask of locks, elections and jobs, and fills in the defaults. */
-import { hostname } from "node:os";
 import { invalidArgument } from "../../../errors.ts";
+import { processName } from "../../../host/node-process.ts";
 import { checkNumber, describeValue } from "../../checks.ts";
 import type { Value } from "../../kv.ts";
 import type { HoldingOptions } from "../../lock.ts";
@@ -19,12 +19,9 @@ export interface LockRequest {
   readonly heldMsMax: number;
 }
 
-let thisProcess: string | undefined;
-
 /** Throws INVALID_ARGUMENT. The client checks the bounds of a lease, which depend on its kind. */
 export function toLockRequest(name: string, options: HoldingOptions): LockRequest {
-  thisProcess ??= `${hostname()}/${process.pid}`;
-  const { ttlMs = HOLDING_TTL_MS, owner = thisProcess, appLagMsMax, heldMsMax = Number.POSITIVE_INFINITY } = options;
+  const { ttlMs = HOLDING_TTL_MS, owner = processName(), appLagMsMax, heldMsMax = Number.POSITIVE_INFINITY } = options;
   checkWords(name, "name");
   checkWords(owner, "owner");
   checkNumber(ttlMs, "ttlMs", { min: 1 });

@@ -168,6 +168,14 @@ test("a closing client ends its waiters and observers, and releases each lock wh
   assert.equal((await observed).done, true);
 });
 
+test("a closing client releases a lock that is all it has", async (context) => {
+  const sim = await Replicas.open(context);
+  const [a, b] = sim.engines;
+  await sim.wait(a.lock("a"));
+  await sim.wait(a.close());
+  assert.notEqual(await sim.wait(b.tryLock("a")), undefined);
+});
+
 test("a candidate of another client counts, however that prints the id of its lease", async (context) => {
   const sim = await Replicas.open(context);
   const [a] = sim.engines;
