@@ -341,6 +341,20 @@ export function describe(state: EngineState): string {
   }
 }
 
+// Locks and jobs.
+
+export async function coordination(client: Client): Promise<number> {
+  await using lock = await client.lock("a");
+  const guarded = await lock.txn({ success: [{ get: "b" }] });
+  if (guarded.succeeded) void guarded.results[0]?.text();
+  // @ts-expect-error Somebody else may have the lock.
+  void (await client.tryLock("c")).token;
+  // @ts-expect-error Only a schedule has ticks.
+  client.singleton("d", ({ scheduledAt }) => scheduledAt);
+  client.schedule("e", "0 3 * * *", ({ scheduledAt }) => scheduledAt.getTime());
+  return await client.withLock("f", { ttlMs: 5_000 }, async ({ token }) => token);
+}
+
 // d-engine/storage.
 
 export async function storage(): Promise<void> {

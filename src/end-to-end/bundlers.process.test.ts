@@ -27,6 +27,7 @@ async function main() {
   const engine = await Engine.open({ dataDir });
   const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 2 });
   await engine.put("a", "served");
+  engine.schedule("needs the cron library", "0 3 * * *", () => {});
   console.log(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text(), "by", server.frontEnds);
   await server.close();
   await engine.close();

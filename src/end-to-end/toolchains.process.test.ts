@@ -87,6 +87,9 @@ test("Jest's CommonJS tests load every entry of the package, and run an engine, 
         expect(EngineError.is(error, "INVALID_ARGUMENT")).toBe(true);
         expect(error).toBeInstanceOf(EngineError);
       });
+      test("the cron library is found", () => {
+        expect(engine.schedule("nightly", "0 3 * * *", () => {}).nextAt.getUTCHours()).toBe(3);
+      });
       test("a server serves", async () => {
         const server = await serve(engine, { listen: "127.0.0.1:0" });
         expect(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text()).toBe("1");
@@ -101,5 +104,5 @@ test("Jest's CommonJS tests load every entry of the package, and run an engine, 
         expect([typeof RaftNode.open, typeof createMemoryStorage]).toEqual(["function", "function"]);
       });`,
   });
-  assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +5 passed, 5 total$/m);
+  assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);
 });

@@ -14,6 +14,7 @@ import {
   Engine,
   EngineError,
   type CallOptions,
+  type CampaignOptions,
   type CloseOptions,
   type CollectionOptions,
   type DeleteOptions,
@@ -21,12 +22,16 @@ import {
   type HistoryOptions,
   type IncrementOptions,
   type LeaseOptions,
+  type LockOptions,
   type PeerOptions,
   type PutOptions,
   type RangeOptions,
   type ReadOptions,
   type RecoverOptions,
+  type RegisterOptions,
   type RestoreOptions,
+  type ScheduleOptions,
+  type SingletonOptions,
   type TlsOptions,
   type WatchOptions,
 } from "d-engine";
@@ -157,6 +162,25 @@ test("an engine and its calls ignore undefined options", async () => {
     const close: Undefined<CloseOptions> = { leave: undefined };
     await engine.close(close);
   });
+});
+
+test("locks, jobs and presence ignore undefined options", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  const holding = { ttlMs: undefined, owner: undefined, appLagMsMax: undefined, heldMsMax: undefined, signal: undefined };
+  const lock: Undefined<LockOptions> = { ...call, ...holding };
+  const campaign: Undefined<CampaignOptions> = { ...lock, value: undefined };
+  const register: Undefined<RegisterOptions> = { ...call, ttlMs: undefined, appLagMsMax: undefined };
+  const job = { ...holding, onError: undefined };
+  const singleton: Undefined<SingletonOptions> = { ...job, onReturn: undefined, restartDelayMs: undefined };
+  const when = { cron: undefined, everyMs: undefined, timeZone: undefined };
+  const schedule: Undefined<ScheduleOptions> = { ...job, ...when, missed: undefined, overlap: undefined, onSkipped: undefined };
+  await engine.withLock("lock", lock, (held) => held.release(call));
+  await engine.withLock("lock", undefined, () => {});
+  await engine.election("election").campaign(campaign);
+  assert.notEqual(await engine.election("election").leader(read), undefined);
+  await (await engine.register("key", "1", register)).update("2", call);
+  await new Promise((resolve) => void engine.singleton("singleton", singleton, resolve));
+  await new Promise((resolve) => void engine.schedule("schedule", { ...schedule, everyMs: 10 }, resolve));
 });
 
 test("a server ignores undefined options", async () => {

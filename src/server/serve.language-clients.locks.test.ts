@@ -43,7 +43,10 @@ void test("Go, Java, Python and the engine exclude each other at a lock and an e
     contests.push(compete(name, acquire, await acquire()));
   }
   const { signal } = context;
-  await Promise.all([...contests, ...RIVALS.map(({ program, args }) => promisify(execFile)(program, [...args, "compete", address], { signal }))]);
+  await Promise.all([
+    ...contests,
+    ...RIVALS.map(({ program, args }) => promisify(execFile)(program, [...args, "compete", address], { signal })),
+  ]);
   const expected = ["n", ...RIVALS.map(({ letter }) => letter)].toSorted().map((letter) => letter.repeat(TURNS));
   for (const name of Object.keys(ways)) {
     const turns = (await engine.get(`${name}-turns`))!.text();

@@ -1,0 +1,66 @@
+/**
+ * Five replicas use all recipes under faults, in virtual time. By default that lasts six
+ * minutes. D_ENGINE_DAY_HOURS=24 makes it a day, and D_ENGINE_DAY_SEED chooses other faults.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator, type Edit } from "../../testing/test/canary-bundle.ts";
+import type { DayPromise } from "./test/day-ledger.ts";
+import { DAY_FAULTS, simulate } from "./test/day.ts";
+
+const hours = Number(process.env["D_ENGINE_DAY_HOURS"] ?? 0.1);
+const seed = Number(process.env["D_ENGINE_DAY_SEED"] ?? 1);
+
+test("five replicas keep the promises of locks, ticks, presence and views under faults", async (context) => {
+  const { broken, counts } = await simulate({ seed, hours });
+  context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
+  assert.deepEqual(broken.slice(0, 5), []);
+  for (const what of [...DAY_FAULTS, "ticks started", "revisions of views compared"]) assert.ok(what in counts, what);
+});
+
+const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPromise })[] = [
+  {
+    name: "a signal aborts too late",
+    breaks: "signal",
+    file: "node/data/lease-deadline.ts",
+    find: "sent.now + ttlMs - heldMarginMs(ttlMs)",
+    replace: "sent.now + 2 * ttlMs",
+  },
+  {
+    name: "a token repeats",
+    breaks: "token",
+    file: "client/recipes/locks/held-lock.ts",
+    find: "this.token = candidate.token;",
+    replace: "this.token = candidate.token - (candidate.token % 8);",
+  },
+  {
+    name: "a tick is claimed twice",
+    breaks: "tick twice",
+    file: "client/recipes/jobs/tick-record.ts",
+    find: "return { claimed, confirmed };",
+    replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
+  },
+  {
+    name: "a missed tick is not reported",
+    breaks: "tick untold",
+    file: "client/recipes/jobs/schedule-turn.ts",
+    find: 'for (const tick of ticks) this.#skip(tick, "missed");',
+    replace: "",
+  },
+  {
+    name: "a presence keeps its lost lease",
+    breaks: "presence",
+    file: "client/recipes/jobs/presence.ts",
+    find: "this.#lease = await this.#scope.client.lease(this.#leaseOptions);",
+    replace: "",
+  },
+];
+
+for (const { name, breaks, ...edit } of CANARIES) {
+  test(`the simulated day finds that ${name}`, async (context) => {
+    const built = await buildSimulator<typeof simulate>([edit], "client/recipes/test/day.ts");
+    context.after(() => built.close());
+    const { broken } = await built.simulate({ seed, hours: 2 });
+    assert.equal(broken[0]?.promise, breaks, broken[0]?.text);
+  });
+}

@@ -1,0 +1,90 @@
+/** The application that runs on each machine of a simulated day. It uses every recipe. */
+import { EngineError } from "../../../errors.ts";
+import type { SimProcess } from "../../../testing/simulated/sim-process.ts";
+import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
+import type { Engine } from "../../engine.ts";
+import type { HeldContext } from "../../lock.ts";
+import type { View } from "../../view.ts";
+import type { DayLedger } from "./day-ledger.ts";
+
+export const DAY_TICK_MS = 5_000;
+export const DAY_VIEWED = { prefix: "seen/" };
+/** After a suspension, a signal aborts when the engine next looks at the clocks, within a second. */
+const WAKING_MS = 1_500;
+const OUTAGES: ReadonlySet<string> = new Set(["LOST", "TIMEOUT", "UNAVAILABLE", "NOT_FOUND"]);
+
+interface Parts {
+  readonly engine: Engine;
+  readonly process: SimProcess;
+  readonly random: SimRandom;
+  readonly ledger: DayLedger;
+  /** It differs between two starts of one machine. */
+  readonly owner: string;
+}
+
+export class DayReplica {
+  readonly owner: string;
+  view: View | undefined;
+  /** The virtual time at which the process last went on after a pause or a suspension. */
+  wokeAt = 0;
+  readonly #parts: Parts;
+
+  constructor(parts: Parts) {
+    const { engine, ledger, owner, random } = parts;
+    this.#parts = parts;
+    this.owner = owner;
+    const job = { owner, onError: (error: unknown) => this.#onError(error) };
+    engine.singleton("singleton", job, async (held) => {
+      this.#enter("singleton", held);
+      while (!held.signal.aborted) await this.#work("singleton", held);
+    });
+    engine.schedule("schedule", { ...job, cron: "*/5 * * * * *", onSkipped: (tick) => ledger.onSkipped(tick) }, ({ scheduledAt }) => {
+      ledger.onStarted(scheduledAt);
+      return this.#sleep(random.below(1.1 * DAY_TICK_MS));
+    });
+    this.#repeat(() => engine.register(`seen/replicas/${engine.name}`, owner));
+    this.#repeat(async () => (this.view = await engine.view(DAY_VIEWED)));
+    this.#repeat(() =>
+      engine.withLock("lock", { owner }, (lock) => {
+        this.#enter("lock", lock);
+        return this.#work("lock", lock);
+      }),
+    );
+    this.#repeat(async () => {
+      await using leadership = await engine.election("election").campaign({ owner });
+      this.#enter("election", leadership);
+      for (let step = 0; step < 5; step++) await this.#work("election", leadership);
+    });
+  }
+
+  #enter(name: string, held: HeldContext): void {
+    const { process, ledger } = this.#parts;
+    const isAwake = (): boolean => process.isRunning && process.machine.scheduler.now > this.wokeAt + WAKING_MS;
+    ledger.onHolder(name, { held, signal: held.signal, isAlive: () => process.alive, isAwake });
+  }
+
+  /** Adds one to the counter. It ignores the signal on purpose, so only the token protects the write. */
+  async #work(name: string, { token, txn }: HeldContext): Promise<void> {
+    const { ledger, random } = this.#parts;
+    const value = ledger.read(name, token) + 1;
+    await this.#sleep(random.below(4_000));
+    ledger.write(name, { token, value });
+    await txn({ success: [{ put: `seen/${name}/${value % 4}`, value: String(value) }, { delete: `seen/${name}/${(value + 1) % 4}` }] });
+  }
+
+  /** Repeats the step until it resolves with something. */
+  #repeat(step: () => Promise<unknown>): void {
+    const again = async (): Promise<void> => {
+      while ((await step().catch((error: unknown) => this.#onError(error))) === undefined) await this.#sleep(500);
+    };
+    again().catch((error: unknown) => this.#onError(error));
+  }
+
+  #onError(error: unknown): void {
+    this.#parts.ledger.check(EngineError.is(error) && OUTAGES.has(error.code), "error", String(error));
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => void this.#parts.process.applicationClock.setTimer(ms, resolve));
+  }
+}
