@@ -6,7 +6,7 @@ import { SimCluster, type SimNode } from "../../../testing/simulated/sim-cluster
 import { WALL_EPOCH_MS } from "../../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
 import type { KeyValue } from "../../kv.ts";
-import { DayLedger } from "./day-ledger.ts";
+import { DayLedger, type DayPromise } from "./day-ledger.ts";
 import { DAY_TICK_MS, DAY_VIEWED, DayReplica } from "./day-replica.ts";
 
 export const DAY_FAULTS = ["kill", "power cut", "partition", "pause", "suspension", "clock step"] as const;
@@ -20,9 +20,16 @@ const WORKS = ["writes under lock", "writes under election", "writes under singl
 
 export type DayResult = Pick<DayLedger, "broken" | "counts">;
 
+interface DayOptions {
+  readonly seed: number;
+  readonly hours: number;
+  /** Only this promise ends the run when it is broken. A planted bug often breaks others first. */
+  readonly sought?: DayPromise;
+}
+
 /** Runs until the time is over, or until a promise is broken. */
-export async function simulate({ seed, hours }: { readonly seed: number; readonly hours: number }): Promise<DayResult> {
-  return new Day(seed).run(hours * 3_600_000);
+export async function simulate({ seed, hours, sought }: DayOptions): Promise<DayResult> {
+  return new Day(seed).run(hours * 3_600_000, sought);
 }
 
 const textOf = (kvs: Iterable<KeyValue>): string => Array.from(kvs, (kv) => `${kv.key}=${kv.text()}@${kv.modRevision}`).join(" ");
@@ -48,11 +55,11 @@ class Day {
     };
   }
 
-  async run(durationMs: number): Promise<DayResult> {
+  async run(durationMs: number, sought: DayPromise | undefined): Promise<DayResult> {
     const { nodes, scheduler } = this.#cluster;
     for (const node of nodes) this.#cluster.start(node);
     await this.#calm();
-    while (scheduler.now < durationMs && this.#ledger.broken.length === 0) {
+    while (scheduler.now < durationMs && !this.#ledger.broken.some(({ promise }) => promise === (sought ?? promise))) {
       const mends: (() => void)[] = [];
       for (const node of this.#random.shuffle(nodes).slice(0, 1 + this.#random.below(3))) {
         mends.push(this.#break(node));
