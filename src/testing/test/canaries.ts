@@ -286,7 +286,9 @@ export const CANARIES: readonly Canary[] = [
       ...ELECTIONS,
       diskMaxMs: 600,
       network: { lossRate: 0, duplicateRate: 0, reorderRate: 0, delayMaxMs: 2 },
-      faultEveryMs: 500,
+      // With such disks, a leader needs seconds until it has entries that another can replace.
+      faultsMs: 20_000,
+      faultEveryMs: 1_000,
       faultMsMax: 1_000,
       faults: { isolateLeader: 1 },
       workload: { ...CROWDED, clientsPerNode: 6, writeShare: 0.9, thinkMs: 5 },
