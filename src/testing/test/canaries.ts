@@ -185,7 +185,13 @@ export const CANARIES: readonly Canary[] = [
     name: "the vote of a removed member counts in an election",
     edits: countedInElections(REMOVED),
     // Elections must fall into the short time in which the removed member still has its links.
-    profile: { ...REMOVALS, faultEveryMs: 300, faults: { isolateLeader: 1 }, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 } },
+    profile: {
+      ...REMOVALS,
+      faultsMs: 30_000,
+      diskMaxMs: 40,
+      faults: { isolateLeader: 1, partition: 1 },
+      workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
+    },
     seedsMax: 60,
   },
   {
