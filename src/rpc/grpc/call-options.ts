@@ -14,6 +14,8 @@ export interface RpcCallOptions {
    * cause.
    */
   readonly signal?: AbortSignal;
+  /** Further headers of the request: a name in lower case, its value, the next name, and so on. */
+  readonly headers?: readonly string[];
 }
 
 /** What a call needs from its client. */

@@ -149,7 +149,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   start(connection: ClientConnection): void {
     this.#attempts++;
     const hasDeadline = this.deadlineAtMs !== Number.POSITIVE_INFINITY;
-    const fields = hasDeadline ? ["grpc-timeout", formatTimeout(this.deadlineAtMs - performance.now())] : undefined;
+    const headers = this.options?.headers;
+    const fields = hasDeadline ? ["grpc-timeout", formatTimeout(this.deadlineAtMs - performance.now()), ...(headers ?? [])] : headers;
     this.#giveEarly();
     this.#memory = connection.memory;
     const stream = connection.http2.openStream(this);

@@ -94,6 +94,10 @@ export class ClientConnection {
     return this.#connection !== undefined && this.#connection.hasAnswered;
   }
 
+  get bytesRead(): number {
+    return this.#socket.bytesRead;
+  }
+
   /** True if a call can start now. */
   get hasRoom(): boolean {
     return this.#isReady && this.#connection!.hasRoom && !this.#connection!.sender.isCongested;

@@ -55,6 +55,8 @@ export interface RpcClientOptions {
    * that exceed it fail with RESOURCE_EXHAUSTED. Default: 512 MiB.
    */
   readonly sendMemoryBytesMax?: number;
+  /** Is called when a connection is lost, or accepts no further calls. */
+  readonly onLost?: () => void;
 }
 
 /**
@@ -98,7 +100,10 @@ export class RpcClient implements CallOwner {
         new Endpoint(parseEndpoint(text, options.tls !== undefined), settings, {
           onReady: (endpoint) => this.#onReady(endpoint),
           onFailed: (_endpoint, error) => this.#onFailed(error),
-          onLost: () => this.#onLost(),
+          onLost: () => {
+            options.onLost?.();
+            this.#onLost();
+          },
           onRoom: () => {
             if (this.#waitingCount > 0) this.#drainWaiting();
           },
@@ -137,6 +142,11 @@ export class RpcClient implements CallOwner {
   /** The number of connections that are open or being opened. */
   get connections(): number {
     return this.#connections.size;
+  }
+
+  /** The bytes that the open connections have received. */
+  get bytesRead(): number {
+    return [...this.#connections].reduce((sum, connection) => sum + connection.bytesRead, 0);
   }
 
   /** The number of calls without a result. */
