@@ -1,6 +1,6 @@
 /**
- * The calls for everybody who uses the data. The embedded engine has this interface, and so will
- * every later client.
+ * The calls for everybody who uses the data. The embedded engine has this interface, and so has
+ * the client that connect() returns.
  *
  * Revisions, versions and terms are numbers. Ids are strings of lower-case hex digits. Durations
  * are milliseconds, and their names end in `Ms`. You pass keys and values as text or as bytes, and

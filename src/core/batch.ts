@@ -81,6 +81,11 @@ export function writeBatchSession(record: Uint8Array, session: BatchSession | un
   view.setFloat64(16, session?.acked ?? 0, true);
 }
 
+/** Reads the session numbers that writeBatchSession() has written. */
+export function readBatchSession(record: Uint8Array): BatchSession | undefined {
+  return readSession(new DataView(record.buffer, record.byteOffset + ENTRY_HEADER_BYTES, BATCH_HEADER_BYTES));
+}
+
 /** Reads the header. Returns undefined if the payload is not a batch of a known version. */
 export function readBatchHeader(payload: Uint8Array): BatchHeader | undefined {
   if (payload.byteLength < BATCH_HEADER_BYTES) return undefined;

@@ -110,6 +110,8 @@ export class Calls {
   /** The one of the two into which the caller packs its command. */
   #packed: OpenWrites | undefined;
   #reads: OpenReads | undefined;
+  #batchCallsMax = Math.min(COMMANDS_MAX, READS_MAX);
+  #batchBytesMax = BATCH_BYTES_MAX;
   #scheduled = false;
   #nextCall: CallId;
   #pending = 0;
@@ -133,6 +135,12 @@ export class Calls {
     this.#nextCall = options.firstCall ?? 1;
   }
 
+  /** Closes each batch when it has this many calls, or more than this many bytes. */
+  limitBatches({ calls, bytes }: { readonly calls: number; readonly bytes: number }): void {
+    this.#batchCallsMax = calls;
+    this.#batchBytesMax = bytes;
+  }
+
   /**
    * Returns the batch of the tick. The caller packs one command into it and then calls wrote().
    * Throws the error with which the caller's promise must reject.
@@ -143,8 +151,8 @@ export class Calls {
     if (
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
-      writes.batch.bytes > BATCH_BYTES_MAX ||
-      writes.waiters.length >= COMMANDS_MAX
+      writes.batch.bytes > this.#batchBytesMax ||
+      writes.waiters.length >= this.#batchCallsMax
     ) {
       this.#closeWrites();
       writes = { batch: new CommandBatch(4_096, this.#options.requestBytesMax, this.featureLevel), waiters: [], timeoutMs };
@@ -172,8 +180,8 @@ export class Calls {
       reads.timeoutMs !== timeoutMs ||
       reads.minRevision !== minRevision ||
       reads.stalenessMsMax !== stalenessMsMax ||
-      reads.batch.bytes > BATCH_BYTES_MAX ||
-      reads.waiters.length >= READS_MAX
+      reads.batch.bytes > this.#batchBytesMax ||
+      reads.waiters.length >= this.#batchCallsMax
     ) {
       this.#closeReads();
       reads = { batch: new ReadBatch(), waiters: [], consistency, minRevision, stalenessMsMax, timeoutMs };
@@ -197,7 +205,7 @@ export class Calls {
     if (keys.length > READS_MAX) throw invalidArgument("keys", `at most ${READS_MAX} keys can be read as of one revision`);
     const batch = new ReadBatch();
     for (const key of keys) batch.get(key);
-    const { call, reply } = this.#ask<"read">(options.timeoutMs, (id) => {
+    const { call, reply } = this.ask<"read">(options.timeoutMs, (id) => {
       return { kind: "read", call: id, reads: batch.finish(), count: keys.length, revision, ...options };
     });
     const unpack = ({ answers }: { readonly answers: Uint8Array }): readonly (UnpackedKv | undefined)[] => {
@@ -212,7 +220,7 @@ export class Calls {
   }
 
   range(request: Omit<ToNode & { readonly kind: "range" }, "kind" | "call">): Asked<"range"> {
-    return this.#ask(request.timeoutMs, (call) => ({ kind: "range", call, ...request }));
+    return this.ask(request.timeoutMs, (call) => ({ kind: "range", call, ...request }));
   }
 
   /**
@@ -220,37 +228,37 @@ export class Calls {
    * `bytesMax` limits the answer, and 0 means the node's own limit.
    */
   readTxn(txn: Uint8Array, options: Freshness, bytesMax = 0): Asked<"written"> {
-    return this.#ask(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, bytesMax, ...options }));
+    return this.ask(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, bytesMax, ...options }));
   }
 
   members(timeoutMs: number): Asked<"members"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "members", call, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({ kind: "members", call, timeoutMs }));
   }
 
   leases(timeoutMs: number): Asked<"leases"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "leases", call, consistency: "linearizable", minRevision: 0, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({ kind: "leases", call, consistency: "linearizable", minRevision: 0, timeoutMs }));
   }
 
   lease(lease: string, keys: boolean, timeoutMs: number): Asked<"lease"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "lease", call, lease, keys, consistency: "linearizable", minRevision: 0, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({ kind: "lease", call, lease, keys, consistency: "linearizable", minRevision: 0, timeoutMs }));
   }
 
   /** If `to` is undefined, the voter that has most of the log takes over. */
   moveLeader(to: string | undefined, timeoutMs: number): Asked<"moved"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
+    return this.ask(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
   }
 
   changeMember(change: ClusterChange, timeoutMs: number): Asked<"memberChanged"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "changeMember", call, change, timeoutMs }), true);
+    return this.ask(timeoutMs, (call) => ({ kind: "changeMember", call, change, timeoutMs }), true);
   }
 
   inspect(timeoutMs: number): Asked<"inspect"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs }));
   }
 
   /** `revision` 0 means the newest revision that this node has applied. */
   hash(revision: number, timeoutMs: number): Asked<"hash"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "hash", call, revision, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({ kind: "hash", call, revision, timeoutMs }));
   }
 
   /**
@@ -258,11 +266,11 @@ export class Calls {
    * names it.
    */
   backup(backup: CallId, timeoutMs: number): Asked<"backup"> {
-    return this.#ask(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs }));
   }
 
   /** Sends a question that is not part of a batch. Its answer has its own kind. */
-  #ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
+  ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
     this.#admit();
     const call = this.#nextCall++;
     const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
@@ -523,7 +531,12 @@ export class Calls {
       },
       succeed: (message) => {
         this.#pending -= count;
-        succeed(message);
+        try {
+          succeed(message);
+        } catch (error) {
+          // An answer that has come over the network may be anything.
+          fail(notTaken(error, isWrite));
+        }
       },
     });
   }

@@ -127,7 +127,7 @@ export function isPem(text: string): boolean {
 }
 
 /** Returns PEM text as it is, and otherwise the contents of the file. */
-function readPem(source: string | Uint8Array, argument: string): string {
+export function readPem(source: string | Uint8Array, argument: string): string {
   if (typeof source !== "string" && !(source instanceof Uint8Array)) throw invalidArgument(argument, "it must be a path or PEM");
   const text = typeof source === "string" ? source : Buffer.from(source).toString("utf8");
   if (typeof source !== "string" || isPem(text)) return text;

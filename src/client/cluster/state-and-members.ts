@@ -27,6 +27,8 @@ export class EngineStatus {
   #hadLeader = false;
   /** Says that the log has already warned that there is no leader. */
   #isLossTold = false;
+  /** When the node has lost its last leader. */
+  #leaderLostAt: number | undefined;
 
   constructor(context: EngineContext, status: NodeStatus) {
     this.#context = context;
@@ -41,10 +43,16 @@ export class EngineStatus {
     return this.#status;
   }
 
+  /** How long ago the node has lost its leader. It is 0 if it has one, or has never had one. */
+  get leaderlessMs(): number {
+    return this.#leaderLostAt === undefined ? 0 : this.#context.clock.now() - this.#leaderLostAt;
+  }
+
   /** Handles a new status of the node. If the node has just failed, it returns the error. */
   onStatus(status: NodeStatus, closing: boolean): EngineError | undefined {
     const before = this.#status;
     this.#status = status;
+    if (status.ready !== before.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
     // A leader that hands over begins an election, and the term rises at once. If a leader is
     // lost, the term stays at first.
     const isLost = status.state.kind === "noQuorum" && status.leader === undefined && status.term === before.term && this.#hadLeader;

@@ -37,10 +37,11 @@ export class LocalReads {
   readonly #context: EngineContext;
   /**
    * The memory of the node's table. After a snapshot has replaced the state, it is another one.
+   * A node in another process shares none.
    */
-  shared: SharedTableReader;
+  shared: SharedTableReader | undefined;
 
-  constructor(context: EngineContext, shared: SharedTableReader) {
+  constructor(context: EngineContext, shared: SharedTableReader | undefined) {
     this.#context = context;
     this.shared = shared;
   }
@@ -69,7 +70,7 @@ export class LocalReads {
     if (consistency !== "linearizable" && stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
       const written = writeKey(key);
       const sharedKey = written > 0 ? writtenKey : toKey(key);
-      const hit = this.shared.get(sharedKey, written > 0 ? written : sharedKey.byteLength);
+      const hit = this.shared!.get(sharedKey, written > 0 ? written : sharedKey.byteLength);
       if (hit === undefined) return Promise.resolve(undefined);
       if (hit !== "retry") return Promise.resolve(createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit));
     }
@@ -84,7 +85,7 @@ export class LocalReads {
 
   /** Returns the newest revision that the node has applied, as far as this thread knows. */
   revision(): number {
-    const published = this.shared.published();
+    const published = this.shared?.published() ?? 0;
     // The value is not a number if the writer was interrupted at that moment.
     if (published > this.#revision) this.#revision = published;
     return this.#revision;
@@ -96,14 +97,14 @@ export class LocalReads {
    */
   indexes(): { readonly commitIndex: number; readonly appliedIndex: number } {
     const { shared } = this;
-    return { commitIndex: shared.shared(SHARED_COMMIT_INDEX) || 0, appliedIndex: shared.shared(SHARED_APPLIED_INDEX) || 0 };
+    return { commitIndex: shared?.shared(SHARED_COMMIT_INDEX) || 0, appliedIndex: shared?.shared(SHARED_APPLIED_INDEX) || 0 };
   }
 
   /**
    * Reads one key from shared memory, for front ends. Returns "retry" if the node must be asked.
    */
   peek(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
-    return this.#mayReadShared(consistency, 0) ? this.shared.get(key) : "retry";
+    return this.#mayReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
   }
 
   /**
@@ -120,7 +121,7 @@ export class LocalReads {
   #mayReadShared(consistency: Consistency, minRevision: number): boolean {
     const shared = this.shared;
     const { clock, ended } = this.#context;
-    if (ended) return false;
+    if (ended || shared === undefined) return false;
     if (consistency === "lease") {
       const now = clock.now();
       // While the machine is suspended, the monotonic clock stands still, but leases elsewhere

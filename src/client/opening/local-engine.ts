@@ -99,13 +99,13 @@ export class LocalEngine extends NodeClient implements Engine {
     this.#context = context;
     calls.featureLevel = opened.status.members.featureLevel;
     this.#status = status;
-    this.#reads = new LocalReads(context, new SharedTableReader(opened.shared!));
+    this.#reads = new LocalReads(context, opened.shared && new SharedTableReader(opened.shared));
     this.#writes = new LocalWrites(context);
     this.#transactions = new LocalTransactions(context);
     this.maintenance = new LocalMaintenance(context, status);
     this.cluster = new ClusterCalls(context, () => status.members.value, random);
     this.#watches = new LocalWatches(context, {
-      revision: () => this.#reads.revision(),
+      revision: () => port.revision?.() ?? this.#reads.revision(),
       warn: (message, fields) => status.log("warn", message, fields),
     });
     this.#leases = new LocalLeases(context, random);
@@ -147,7 +147,7 @@ export class LocalEngine extends NodeClient implements Engine {
         this.#reads.shared = new SharedTableReader(message.shared);
         return;
       case "sharedGrowth":
-        this.#reads.shared.add(message.growth);
+        this.#reads.shared?.add(message.growth);
         return;
       case "watching":
         this.#watches.onRegistered(message.call, message.revision);

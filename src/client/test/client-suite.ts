@@ -1,5 +1,6 @@
 /**
- * The promises of every client. The tests run them over the embedded engine in each of its modes.
+ * The promises of every client. The tests run them over the embedded engine in each of its modes,
+ * and through connect() to this package's server and to real etcds.
  */
 import assert from "node:assert/strict";
 import type { Client } from "../client.ts";
@@ -14,7 +15,8 @@ import { transactionSuite } from "./transaction-suite.ts";
 
 export interface ClientCase {
   readonly name: string;
-  run(client: Client): Promise<void>;
+  /** An etcd counts leases in seconds, and does not tell why a key was deleted. */
+  run(client: Client, server?: "etcd"): Promise<void>;
 }
 
 async function take(batches: AsyncIterator<WatchBatch>): Promise<WatchBatch> {
@@ -38,6 +40,10 @@ const words = (batch: WatchBatch): string[] => {
     event.kind === "put" ? `put ${event.kv.key}=${event.kv.text()}` : `delete ${event.key} ${event.cause}`,
   );
 };
+
+/** Returns the words for the deletion of these keys. */
+const deletions = (server: "etcd" | undefined, cause: string, ...keys: readonly string[]): string[] =>
+  keys.map((key) => `delete ${key} ${server === "etcd" ? undefined : cause}`);
 
 export const clientSuite: readonly ClientCase[] = [
   ...transactionSuite,
@@ -227,7 +233,7 @@ export const clientSuite: readonly ClientCase[] = [
   },
   {
     name: "a revoked lease deletes all its keys at one revision",
-    run: async (client) => {
+    run: async (client, server) => {
       const watch = client.watch({ prefix: "lease/" });
       const batches = watch[Symbol.asyncIterator]();
       const lease = await client.lease({ ttlMs: 60_000, id: "abc" });
@@ -253,7 +259,7 @@ export const clientSuite: readonly ClientCase[] = [
       await lease.revoke();
       for (let i = 0; i < 3; i++) await take(batches);
       const gone = await take(batches);
-      assert.deepEqual(words(gone), ["delete lease/a revocation", "delete lease/b revocation", "delete lease/c revocation"]);
+      assert.deepEqual(words(gone), deletions(server, "revocation", "lease/a", "lease/b", "lease/c"));
       assert.equal(await client.leases.get(lease.id), undefined);
       await assert.rejects(client.leases.revoke(lease.id), code("NOT_FOUND"));
       await assert.rejects(client.leases.renew(lease.id), code("NOT_FOUND"));
@@ -285,10 +291,11 @@ export const clientSuite: readonly ClientCase[] = [
   },
   {
     name: "a lease that is kept alive outlives its time to live, and any other lease expires with its keys",
-    run: async (client) => {
-      const kept = await client.lease({ ttlMs: 700 });
-      const left = await client.lease({ ttlMs: 700, keepAlive: false });
-      const abandoned = await client.lease({ ttlMs: 700 });
+    run: async (client, server) => {
+      const ttlMs = server === "etcd" ? 1_000 : 700;
+      const kept = await client.lease({ ttlMs });
+      const left = await client.lease({ ttlMs, keepAlive: false });
+      const abandoned = await client.lease({ ttlMs });
       abandoned.abandon();
       await client.put("kept", "x", { lease: kept });
       const watch = client.watch("left");
@@ -299,7 +306,7 @@ export const clientSuite: readonly ClientCase[] = [
       code("LOST")(left.signal.reason);
       assert.throws(() => left.throwIfLost(), code("LOST"));
       await take(batches);
-      assert.deepEqual(words(await take(batches)), ["delete left expiry"]);
+      assert.deepEqual(words(await take(batches)), deletions(server, "expiry", "left"));
       await watch.close();
       kept.throwIfLost();
       assert.equal(kept.signal.aborted, false);
@@ -346,7 +353,7 @@ export const clientSuite: readonly ClientCase[] = [
   },
   {
     name: "a watch gets every revision after the call of watch(), once and in order",
-    run: async (client) => {
+    run: async (client, server) => {
       const watch = client.watch({ prefix: "watch/" });
       await client.put("watch/a", "1");
       await client.put("other", "x");
@@ -355,14 +362,14 @@ export const clientSuite: readonly ClientCase[] = [
       const batches = watch[Symbol.asyncIterator]();
       assert.deepEqual(words(await take(batches)), ["put watch/a=1"]);
       assert.deepEqual(words(await take(batches)), ["put watch/b=2"]);
-      assert.deepEqual(words(await take(batches)), ["delete watch/a request", "delete watch/b request"]);
+      assert.deepEqual(words(await take(batches)), deletions(server, "request", "watch/a", "watch/b"));
       await watch.close();
       assert.deepEqual(await batches.next(), { done: true, value: undefined });
     },
   },
   {
     name: "a revision with very many events comes in several batches, and a watch that is resumed between them misses nothing",
-    run: async (client) => {
+    run: async (client, server) => {
       const keys = 10_000;
       await Promise.all(Array.from({ length: keys }, (_, i) => client.put(`huge/${String(i).padStart(5, "0")}`, "")));
       const { revision } = await client.delete({ prefix: "huge/" }, { timeoutMs: 30_000 });
@@ -378,7 +385,7 @@ export const clientSuite: readonly ClientCase[] = [
           told.push(...words(batch));
           hasMore = batch.more === true;
         }
-        assert.equal(told[0], "delete huge/00000 request", "from its first event");
+        assert.equal(told[0], deletions(server, "request", "huge/00000")[0], "from its first event");
         assert.equal(hasMore, until === 1, "the last one does not say that there is more");
         if (until > 1) {
           assert.deepEqual([count, told.length, new Set(told).size], [2, keys, keys]);
@@ -392,7 +399,7 @@ export const clientSuite: readonly ClientCase[] = [
   },
   {
     name: "a watch can begin at a past revision, or with all present key-values",
-    run: async (client) => {
+    run: async (client, server) => {
       const { revision } = await client.put("past/a", "1");
       await client.put("past/a", "2");
       await client.put("past/b", "3");
@@ -409,7 +416,7 @@ export const clientSuite: readonly ClientCase[] = [
       assert.deepEqual(words(reset), ["past/a=2", "past/b=3"]);
       await client.put("past/c", "4");
       await client.delete("past/a");
-      assert.deepEqual(words(await take(follow)), ["delete past/a request"]);
+      assert.deepEqual(words(await take(follow)), deletions(server, "request", "past/a"));
       await initial.close();
     },
   },

@@ -6,9 +6,15 @@ import assert from "node:assert/strict";
 import { inspect } from "node:util";
 import { EngineError } from "../../errors.ts";
 import type { Client } from "../client.ts";
+import type { PutOptions } from "../kv.ts";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
 import type { Comparison, Op } from "../transaction.ts";
+
+/** Returns the options of a key that lives for a minute. In an etcd it needs a lease for that. */
+async function forAMinute(client: Client, server: "etcd" | undefined): Promise<PutOptions> {
+  return server === "etcd" ? { lease: await client.lease({ ttlMs: 60_000 }) } : { ttlMs: 60_000 };
+}
 
 export const transactionSuite: readonly ClientCase[] = [
   {
@@ -53,9 +59,9 @@ export const transactionSuite: readonly ClientCase[] = [
   },
   {
     name: "a transaction can compare every property of a key, or of all keys in a range",
-    run: async (client) => {
+    run: async (client, server) => {
       await client.put("cmp/a", "m");
-      await client.put("cmp/b", "m", { ttlMs: 60_000 });
+      await client.put("cmp/b", "m", await forAMinute(client, server));
       const lease = (await client.get("cmp/b"))!.lease!;
       const holds = async (compare: Comparison): Promise<boolean> => (await client.txn({ compare: [compare] })).succeeded;
       assert.equal(await holds({ key: "cmp/a", exists: true }), true);
@@ -183,7 +189,7 @@ export const transactionSuite: readonly ClientCase[] = [
   },
   {
     name: "update() calls its function again if somebody else has written the key meanwhile",
-    run: async (client) => {
+    run: async (client, server) => {
       const add = (): Promise<unknown> => client.update("update/n", (current) => String(Number(current?.text() ?? "0") + 1));
       await Promise.all(Array.from({ length: 25 }, add));
       const kv = await client.get("update/n");
@@ -191,7 +197,7 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.equal(await client.update("update/n", () => undefined), undefined);
       const last = await client.update("update/n", async (current) => Promise.resolve(`${current!.text()}!`), {
         prevKv: true,
-        ttlMs: 60_000,
+        ...(await forAMinute(client, server)),
       });
       assert.equal(last?.prevKv?.text(), "25");
       const leased = await client.get("update/n");
@@ -216,8 +222,8 @@ export const transactionSuite: readonly ClientCase[] = [
   },
   {
     name: "a put can keep the key's present value or its lease",
-    run: async (client) => {
-      await client.put("keep/a", "1", { ttlMs: 60_000 });
+    run: async (client, server) => {
+      await client.put("keep/a", "1", await forAMinute(client, server));
       const lease = (await client.get("keep/a"))?.lease;
       await client.put("keep/a", "2", { ignoreLease: true });
       const kept = await client.get("keep/a");

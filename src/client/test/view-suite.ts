@@ -23,6 +23,9 @@ export const viewSuite: readonly ClientCase[] = [
       assert.deepEqual(texts(view.range({ start: "view/b", end: keys[2]! })), ["b", "1"]);
       assert.deepEqual(texts(before), ["0", "1", "2", "3"], "a loop stays at the revision at which it began");
       const elsewhere = await client.put("beside-the-view", "");
+      // Only progress can take a view beyond its own last change. An old etcd refuses it.
+      await using watch = client.watch("beside-the-view");
+      await watch.requestProgress();
       await view.at(elsewhere.revision);
       assert.ok(view.revision >= elsewhere.revision);
       await view.close();

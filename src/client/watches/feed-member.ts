@@ -6,6 +6,7 @@
 import { withShortBounds } from "../../core/kv/limits.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Watched } from "../../node/context/boundary.ts";
+import { copyOf } from "../calls/calls.ts";
 import type { WatchFeed } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { LocalWatches, WatchOrder } from "./watches.ts";
@@ -45,6 +46,10 @@ export class FeedMember {
   #order: WatchOrder;
   #isOpen = false;
   #isRegistered = false;
+  /** How many restores there had been when the revisions of this watch began. */
+  #restores: number;
+  /** True if the watch has begun again after a restore. */
+  isRestored = false;
   /**
    * The revision of the data when progress was asked for. Undefined if there is nothing to answer.
    */
@@ -73,6 +78,7 @@ export class FeedMember {
     this.#watches = watches;
     this.#order = { ...order, interval: withShortBounds(order.interval) };
     this.reader = reader;
+    this.#restores = watches.restores;
   }
 
   /** True if there is something to take, or may be. */
@@ -112,7 +118,10 @@ export class FeedMember {
     this.feed?.wake(this);
   }
 
+  /** Throws UNSUPPORTED if the server cannot tell progress. */
   requestProgress(): void {
+    const { progressRefusal } = this.#watches;
+    if (progressRefusal !== undefined) throw copyOf(progressRefusal);
     this.#askedAt = this.#watches.revision();
     this.feed?.requestProgress(this.#askedAt);
   }
@@ -168,6 +177,7 @@ export class FeedMember {
       this.reader.onEnd(ended);
       return;
     }
+    if (this.#restores !== this.#watches.restores) return this.#beginAgain();
     if (next.length === 0) {
       this.#repeated += this.#taken;
       this.#taken = 0;
@@ -175,5 +185,19 @@ export class FeedMember {
     const fromRevision = (next.at(-1)?.revision ?? this.told) + 1;
     this.#order = { ...this.#order, fromRevision, initial: false };
     this.#watches.openFeed(this.#order, next).joinFirst(this);
+  }
+
+  /** The cluster was restored. That is a gap, unless the watch has had no revision yet. */
+  #beginAgain(): void {
+    this.#restores = this.#watches.restores;
+    if (this.#isRegistered || this.#order.fromRevision !== undefined) {
+      if (this.#order.onGap === "throw") return this.onCompacted(this.#watches.revision());
+      this.#order = { ...this.#order, fromRevision: undefined, initial: true };
+      this.isRestored = true;
+    }
+    this.#isRegistered = false;
+    this.#taken = this.#repeated = this.told = 0;
+    if (this.#askedAt !== undefined) this.#askedAt = 0;
+    this.#watches.openFeed(this.#order).joinFirst(this);
   }
 }

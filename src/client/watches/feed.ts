@@ -108,6 +108,10 @@ export class WatchFeed {
     return this.#owedBytes;
   }
 
+  get members(): readonly FeedMember[] {
+    return [...this.#members];
+  }
+
   get hasWork(): boolean {
     return this.#next < this.#queue.length;
   }

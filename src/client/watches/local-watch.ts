@@ -57,10 +57,9 @@ export class LocalWatch implements Watch, WatchReader {
     return new Promise((resolve) => this.#readyWaiters.push({ resolve, reject: (error) => resolve(failure(copyOf(error))) }));
   }
 
-  requestProgress(): Promise<void> {
-    if (this.#ended !== undefined) return Promise.reject(this.#endError());
+  async requestProgress(): Promise<void> {
+    if (this.#ended !== undefined) throw this.#endError();
     this.#member?.requestProgress();
-    return Promise.resolve();
   }
 
   close(): Promise<void> {
@@ -140,11 +139,14 @@ export class LocalWatch implements Watch, WatchReader {
     const kvs = this.#resetKvs;
     this.#resetKvs = [];
     this.#resetRevision = 0;
-    return { kind: "reset", revision, kvs, reason: reason ?? "compacted" };
+    const isRestored = reason === "initial" && this.#member!.isRestored;
+    return { kind: "reset", revision, kvs, reason: isRestored ? "restored" : (reason ?? "compacted") };
   }
 
   onRegistered(revision: Revision): void {
     this.#registered = revision;
+    // After a restore the watch is registered again, and the parts of an earlier reset are void.
+    this.#resetRevision = 0;
     for (const { resolve } of this.#readyWaiters.splice(0)) resolve({ revision });
   }
 

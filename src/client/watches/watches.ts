@@ -66,6 +66,10 @@ export class LocalWatches {
   readonly #bound: BoundWarning;
   /** The number of open watches. */
   count = 0;
+  /** How many restores a remote client has noticed. */
+  restores = 0;
+  /** Says why watches cannot ask for progress. Only an old etcd has a reason. */
+  progressRefusal: EngineError | undefined;
   /** The feeds that have something to send, in turns. */
   #busy: WatchFeed[] = [];
   #isRunning = false;
@@ -197,6 +201,14 @@ export class LocalWatches {
 
   onWatched(watched: Watched): void {
     this.#feeds.get(watched.call)?.onWatched(watched);
+  }
+
+  /** The data do not continue what the watches have seen. Each goes on as its `onGap` says. */
+  onRestored(): void {
+    this.restores++;
+    const members = [...this.#feeds.values()].flatMap((feed) => feed.members);
+    for (const member of members) member.feed?.leave(member);
+    for (const member of members) member.readAlone();
   }
 
   /** The node will not send anything more to the watches. */

@@ -446,4 +446,6 @@ export interface NodePort {
    * node has no thread of its own.
    */
   attach?(): MessagePort;
+  /** Returns the newest revision that was heard of. Only a port without shared memory has it. */
+  revision?(): number;
 }

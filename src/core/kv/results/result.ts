@@ -36,7 +36,7 @@ import {
 } from "../commands/command.ts";
 import { shortageOf, type NoSpace } from "../commands/no-space.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
-import { decodeKv, writeKv, type UnpackedKv } from "../table/packed-kv.ts";
+import { decodeKv, writeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { TxnAnswerReader } from "./txn-result.ts";
 
@@ -164,6 +164,19 @@ export class ResultWriter {
     this.#open(OP_INCREMENT, 0);
     this.#writer.f64(counter);
     this.#close(revision, 0);
+  }
+
+  /** Does the same as put() for a previous key-value that is in no table. */
+  putUnpacked(revision: number, before: Omit<UnpackedKv, "next"> | undefined): void {
+    this.#open(OP_PUT, 0);
+    if (before !== undefined) this.addUnpacked(before);
+    this.#close(revision, before === undefined ? 0 : FLAG_RESULT_PREV_KV);
+  }
+
+  /** Does the same as addPrevious() for a key-value that is in no table. It has no bound. */
+  addUnpacked(before: Omit<UnpackedKv, "next">): void {
+    writeUnpackedKv(this.#writer, before);
+    this.#kvs++;
   }
 
   compareAndSwap(op: number, revision: number, succeeded: boolean): void {

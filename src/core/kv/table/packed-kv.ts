@@ -47,6 +47,19 @@ export function writeKv(writer: ByteWriter, table: Table, ref: RecordRef, keysOn
   writer.raw(value);
 }
 
+/** Packs a key-value that is in no table. Its lease has all 16 digits. */
+export function writeUnpackedKv(writer: ByteWriter, kv: Omit<UnpackedKv, "next">): void {
+  writer.f64(kv.createRevision);
+  writer.f64(kv.modRevision);
+  writer.f64(kv.version);
+  writer.u32(kv.lease === undefined ? 0 : leaseHigh(kv.lease));
+  writer.u32(kv.lease === undefined ? 0 : leaseLow(kv.lease));
+  writer.u32(kv.key.length);
+  writer.u32(kv.value.length);
+  writer.raw(kv.key);
+  writer.raw(kv.value);
+}
+
 /** Packs a record into bytes that have room for it at `at`. `view` must cover the same bytes. */
 export function packKv(bytes: Uint8Array, view: DataView, at: number, table: Table, ref: RecordRef): void {
   const lease = table.lease(ref);

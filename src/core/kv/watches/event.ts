@@ -12,9 +12,11 @@ import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 
 /** The flags of a packed event. */
 export const FLAG_EVENT_DELETE = 1;
-const FLAG_CREATED = 2;
+export const FLAG_CREATED = 2;
 export const FLAG_EVENT_PREV_KV = 4;
 const EVENT_CAUSE_SHIFT = 4;
+/** Stands in the place of the cause if that is unknown, as it is in the events of an etcd. */
+export const FLAG_NO_CAUSE = 0xf0;
 
 /** An unpacked event. Keys and values are views. */
 export interface UnpackedEvent {
