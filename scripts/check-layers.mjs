@@ -22,15 +22,16 @@ const layers = {
   client: "core core/raft core/kv host storage transport node errors.ts version.ts",
   rpc: "host errors.ts",
   api: "core core/kv host rpc client errors.ts",
+  remote: "core core/raft core/kv host node client rpc api errors.ts index.ts thread-files.ts version.ts",
   server: "host api rpc client errors.ts thread-files.ts version.ts",
   cli: "core core/kv host server api rpc client errors.ts index.ts version.ts",
-  testing: "core core/raft core/kv host storage transport node client errors.ts index.ts",
+  testing: "core core/raft core/kv host storage transport node client api remote errors.ts index.ts",
   "end-to-end": "testing client errors.ts index.ts",
   "errors.ts": "",
   "version.ts": "",
   "thread-files.ts": "errors.ts version.ts",
   "raft.ts": "core/raft client node storage",
-  "index.ts": "core core/raft core/kv host storage transport node client errors.ts",
+  "index.ts": "core core/raft core/kv host storage transport node client remote errors.ts",
 };
 
 /**
@@ -105,6 +106,7 @@ const parts = {
     schema: "",
     "versions.ts": "",
     codec: "schema",
+    remote: "answer-room.ts schema",
     "etcd-errors.ts": "codec",
     "kv-responses.ts": "codec",
     "handlers.ts": "schema codec etcd-errors.ts",
@@ -115,9 +117,16 @@ const parts = {
     "service-context.ts": "answer-room.ts few-at-a-time.ts schema etcd-errors.ts kv-responses.ts backend.ts long-revision.ts",
     watches: "intervals.ts schema etcd-errors.ts handlers.ts backend.ts watch-responses.ts long-revision.ts service-context.ts",
     services:
-      "intervals.ts schema versions.ts codec etcd-errors.ts kv-responses.ts handlers.ts range-pages.ts backend.ts service-context.ts watches",
+      "intervals.ts schema versions.ts codec etcd-errors.ts kv-responses.ts handlers.ts range-pages.ts backend.ts service-context.ts watches answer-room.ts remote",
     "api.ts": "handlers.ts backend.ts service-context.ts services",
     "index.ts": "few-at-a-time.ts handlers.ts range-pages.ts backend.ts api.ts",
+  },
+  remote: {
+    "options.ts": "",
+    routing: "",
+    grpc: "options.ts",
+    etcd: "routing grpc",
+    ".": "options.ts routing grpc etcd",
   },
   server: {
     "advertised.ts": "",
@@ -136,8 +145,10 @@ const parts = {
   },
 };
 
-/** Parts that may import fewer layers than their own layer may. Recipes also run where no node is. */
+/** Parts that may import other layers than their own layer may. Recipes also run where no node is. */
 const narrowParts = {
+  // The protocol of connect() speaks the messages of a node, and knows no sockets.
+  "api/remote": "core core/raft core/kv host node client errors.ts",
   "client/recipes": "core host errors.ts",
 };
 

@@ -12,6 +12,7 @@ import { lockService } from "./services/lock.ts";
 import { maintenanceService } from "./services/maintenance.ts";
 import { clusterManagementService, raftClientService } from "./services/d-engine-client.ts";
 import { reflectionService } from "./services/reflection.ts";
+import { remoteService } from "./services/remote.ts";
 import { watchService } from "./services/watch.ts";
 
 /** All services of one server. */
@@ -30,10 +31,11 @@ const WATCH_PROGRESS_MS = 600_000;
 /**
  * Creates all services. `clientUrls` returns the URLs at which clients reach this member, for
  * MemberList. `watchProgressMs` is how long a watch may get nothing until it is told its progress,
- * if it has asked for such notices. Default: ten minutes.
+ * if it has asked for such notices. Default: ten minutes. `messageBytesMax` bounds a request.
  */
 export function createApi(
   backend: Backend,
+  messageBytesMax: number,
   clientUrls: () => readonly string[] = (): readonly string[] => [],
   watchProgressMs: number = WATCH_PROGRESS_MS,
 ): Api {
@@ -53,6 +55,7 @@ export function createApi(
     ...servedMethods("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
     ...servedMethods("d_engine.client.RaftClientService", raftClientService(context)),
     ...servedMethods("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
+    ...servedMethods("d_engine.remote.Remote", remoteService(context, messageBytesMax)),
   ];
   return { methods, stop: () => context.stop() };
 }

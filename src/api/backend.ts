@@ -112,6 +112,11 @@ export class Backend {
     return this.client.memberId;
   }
 
+  /** The parts of the engine, for the service whose calls are packed already. */
+  get internals(): EngineInternals {
+    return this.#internals;
+  }
+
   get clusterId(): string {
     return this.client.clusterId;
   }

@@ -6,9 +6,9 @@ import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type World } from "./command.ts";
 import { readFileSync } from "node:fs";
 import type { ConnectionOptions } from "node:tls";
-import { decodeProto, encodeProto } from "../api/codec/message-codec.ts";
+import { untypedMethod } from "../api/codec/client-methods.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../api/schema/messages.ts";
-import { SERVICES } from "../api/schema/tables.ts";
+import type { SERVICES } from "../api/schema/tables.ts";
 import { RpcClient, type ClientCall, type Method, type MethodKind } from "../rpc/index.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 import { durationMs } from "./duration.ts";
@@ -55,22 +55,6 @@ export type MethodOf<Service extends keyof Services, Kind extends MethodKind> = 
   [Name in keyof Services[Service]]: Row<Service, Name>[0] extends Kind ? Name : never;
 }[keyof Services[Service]];
 
-function methodOf(service: string, name: string): Method<unknown, unknown> {
-  const row = (SERVICES as Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>)[service]?.[name];
-  if (row === undefined) throw new Error(`no method ${service}/${name}`);
-  const [kind, request, response] = row as readonly [MethodKind, MessageName, MessageName];
-  return {
-    path: `/${service}/${name}`,
-    kind,
-    encodeRequest: (message) => encodeProto(request, message as MessageInit<typeof request>),
-    decodeRequest: (bytes) => decodeProto(request, bytes),
-    encodeResponse: (message) => encodeProto(response, message as MessageInit<typeof response>),
-    // The decoded message has views into the bytes. The socket may reuse its buffer, so the bytes
-    // are copied.
-    decodeResponse: (bytes) => decodeProto(response, bytes.slice()),
-  };
-}
-
 /** The client for one or more servers of a cluster. */
 export class Remote {
   readonly endpoints: readonly string[];
@@ -109,7 +93,7 @@ export class Remote {
     options: { readonly signal?: AbortSignal | null; readonly timeoutMs?: number } = {},
   ): Promise<ProtoMessage<Row<Service, Name>[2]>> {
     const { signal = this.#signal, timeoutMs = this.timeoutMs } = options;
-    const method = methodOf(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
+    const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
     return this.#client.unary(method, request, {
       ...(Number.isFinite(timeoutMs) ? { timeoutMs } : {}),
       ...(signal === null ? {} : { signal }),
@@ -124,7 +108,7 @@ export class Remote {
     options: { readonly signal?: AbortSignal } = {},
   ): ClientCall<unknown, ProtoMessage<Row<Service, Name>[2]>> {
     return this.#client.serverStream(
-      methodOf(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "serverStream">,
+      untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "serverStream">,
       request,
       options,
     );
@@ -136,7 +120,7 @@ export class Remote {
     name: Name,
     options: { readonly signal?: AbortSignal } = {},
   ): ClientCall<MessageInit<Row<Service, Name>[1]>, ProtoMessage<Row<Service, Name>[2]>> {
-    const method = methodOf(service, name) as Method<MessageInit<Row<Service, Name>[1]>, ProtoMessage<Row<Service, Name>[2]>, "bidi">;
+    const method = untypedMethod(service, name) as Method<MessageInit<Row<Service, Name>[1]>, ProtoMessage<Row<Service, Name>[2]>, "bidi">;
     return this.#client.stream(method, options);
   }
 

@@ -68,7 +68,7 @@ export class FrontEnd {
       if (times > 0) log("error", "a client's call has failed because of a fault in this server", { method, error, times });
     };
     const backend = engineBackend(engine, place.frontEnds);
-    this.#api = createApi(backend, clientUrls, options.watchProgressNotifyMs);
+    this.#api = createApi(backend, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
     this.counts = place.counts ?? createCallCounts(this.#api.methods.length, place.frontEnds);
     this.metrics = new Metrics(backend, new CallCounts(this.counts, place));
     const methods = this.#api.methods.map((method) => this.metrics.counted(method));

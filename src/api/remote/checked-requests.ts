@@ -1,0 +1,198 @@
+/**
+ * Turns the request of a stranger into a call for the node. The node trusts its callers, so every
+ * field is checked here, and every command is read. Whoever judges rights has all keys at hand in
+ * these functions. All of them throw INVALID_ARGUMENT, or the error of a refused command.
+ */
+import { refusalError } from "../../client/calls/refusal-errors.ts";
+import type { Freshness } from "../../client/calls/calls.ts";
+import type { WatchOrder } from "../../client/watches/watches.ts";
+import { BATCH_PREFIX_BYTES, writeBatchSession } from "../../core/batch.ts";
+import * as command from "../../core/kv/commands/command.ts";
+import { checkTxn } from "../../core/kv/commands/txn-check.ts";
+import { readTxn } from "../../core/kv/commands/txn-codec.ts";
+import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
+import { withShortBounds } from "../../core/kv/limits.ts";
+import { ReadReader, READS_MAX } from "../../core/kv/reads/point-reads.ts";
+import { limitOf, type RefusalCode } from "../../core/kv/refusals.ts";
+import { canonicalLease } from "../../core/kv/table/lease-id.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { isMemberId } from "../../core/raft/configuration-codec.ts";
+import type { ClusterChange } from "../../core/raft/membership.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
+import { areDialable } from "../../host/address.ts";
+import type { CallId, ToNode } from "../../node/context/boundary.ts";
+import type { Call } from "../../node/context/call-table.ts";
+import type { ProtoMessage } from "../schema/messages.ts";
+import {
+  CLIENT_SESSION,
+  CLIENT_SESSION_PLACE,
+  STREAM_WAIT_MS_MAX,
+  WIRE_CONSISTENCIES,
+  WIRE_FILTERS,
+  type MemberLimits,
+} from "./protocol.ts";
+
+export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
+/** A call that gets exactly one answer. */
+export type AnsweredCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }>;
+
+/** The commands that clients may send. The others belong to leaders. */
+const CLIENT_OPS: ReadonlySet<number> = new Set([
+  command.OP_PUT,
+  command.OP_DELETE_KEY,
+  command.OP_DELETE_RANGE,
+  command.OP_COMPARE_AND_SWAP,
+  command.OP_INCREMENT,
+  command.OP_TXN,
+  command.OP_COMPACT,
+  command.OP_LEASE_GRANT,
+  command.OP_LEASE_RENEW,
+  command.OP_LEASE_REVOKE,
+  command.OP_SESSION_OPEN,
+  command.OP_SESSION_CLOSE,
+]);
+/** For each thousand watches, progress is at least this far apart. So telling it cannot fill a thread. */
+const PROGRESS_MS_MIN = 100;
+const PAGE_BYTES_MAX: number = 1 << 20;
+
+/** Returns the call. It has the client's ids, and bytes of its own. */
+export function checkedCall(request: RemoteRequest, limits: MemberLimits): AnsweredCall {
+  const { write, read, read_txn: txn, range, lease, hash, backup, move_leader: to, change } = request;
+  const asked = { call: request.id, timeoutMs: Math.min(request.timeout_ms, STREAM_WAIT_MS_MAX) };
+  if (write !== undefined) return { kind: "write", ...asked, ...checkedWrite(write, limits) };
+  const reading = { ...asked, ...checkedFreshness(request) };
+  if (read !== undefined) return { kind: "read", ...reading, ...checkedKeys(read) };
+  if (range !== undefined) return { kind: "range", ...reading, ...checkedRange(range, limits) };
+  if (txn !== undefined) {
+    demand(isReadOnly(checkedTxn(txn, limits)), "a transaction that writes must be sent as a write");
+    return { kind: "readTxn", ...reading, txn: new Uint8Array(txn), bytesMax: limits.answerBytesMax };
+  }
+  if (lease !== undefined) {
+    demand(canonicalLease(lease.id) === lease.id, "the id of a lease has 16 hex digits");
+    return { kind: "lease", ...reading, lease: lease.id, keys: lease.keys };
+  }
+  if (request.leases !== undefined) return { kind: "leases", ...reading };
+  if (request.members !== undefined) return { kind: "members", ...asked };
+  if (request.inspect !== undefined) return { kind: "inspect", ...asked };
+  if (hash !== undefined) return { kind: "hash", ...asked, revision: hash };
+  if (backup !== undefined) return { kind: "backup", ...asked, backup };
+  if (to !== undefined) return { kind: "moveLeader", ...asked, to: to === "" ? undefined : memberId(to) };
+  if (change !== undefined) return { kind: "changeMember", ...asked, change: checkedChange(change) };
+  throw new EngineError("UNSUPPORTED", "this member does not know the call", { feature: "call", server: "member" });
+}
+
+/** `others` is the number of watches that this thread has already. */
+export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, others: number): WatchOrder {
+  const { start, end } = withShortBounds(watch);
+  demand(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "the filter of the watch is unknown");
+  demand(!watch.initial || watch.from_revision === 0, "a watch begins with what is there now, or at a revision");
+  return {
+    interval: { start: new Uint8Array(start), end: end === undefined ? undefined : new Uint8Array(end) },
+    fromRevision: watch.from_revision === 0 ? undefined : watch.from_revision,
+    initial: watch.initial,
+    prevKv: watch.prev_kv,
+    only: WIRE_FILTERS[watch.only],
+    onGap: watch.reset_on_gap ? "reset" : "throw",
+    // The bound rises in steps, because only watches with the same interval can share a feed.
+    progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(others / 1_000) * PROGRESS_MS_MIN),
+  };
+}
+
+function checkedWrite(
+  { commands: bytes, session }: ProtoMessage<"d_engine.remote.Write">,
+  limits: MemberLimits,
+): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent"> {
+  const reader = new command.CommandReader();
+  // The members judge whether their cluster has reached the level of a command.
+  reader.open(bytes, FEATURE_LEVEL);
+  let commands = 0;
+  let isUrgent = true;
+  for (let at = 0; at < bytes.length; at += reader.length) {
+    demand(commands < CLIENT_SESSION.window, `a write has at most ${CLIENT_SESSION.window} commands`);
+    checkNextCommand(reader, commands++, limits);
+    isUrgent &&= reader.op === command.OP_LEASE_RENEW;
+  }
+  demand(commands > 0, "a write has at least one command");
+  const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes.length);
+  record.set(bytes, BATCH_PREFIX_BYTES);
+  if (session !== undefined) {
+    checkSessionOwner(session.low);
+    demand(session.acked < session.sequence, "a write comes after those that were acknowledged");
+    writeBatchSession(record, session);
+  }
+  return { record, commands, inSessions: session !== undefined, isUrgent };
+}
+
+function checkNextCommand(reader: command.CommandReader, place: number, limits: MemberLimits): void {
+  const fault = reader.next();
+  demand(fault !== "end", "a command is cut off");
+  if (fault !== undefined) throw refused(fault);
+  if (reader.length > limits.requestBytesMax) throw refused("requestBytes", limits.requestBytesMax);
+  demand(CLIENT_OPS.has(reader.op), "only members may send this command");
+  if (reader.op === command.OP_TXN) checkedTxn(reader.value(), limits);
+  if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
+  if (reader.op === command.OP_SESSION_OPEN) {
+    checkSessionOwner(place);
+    demand(reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs, "the session is too large");
+  }
+}
+
+function checkSessionOwner(lowWord: number): void {
+  demand((lowWord & 0xffff) === CLIENT_SESSION_PLACE, "the session is not that of a client");
+}
+
+function checkedTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand {
+  const txn = readTxn(bytes);
+  if (typeof txn === "string") throw refused(txn);
+  const fault = checkTxn(txn, txnOpsMax);
+  if (fault !== undefined) throw refused(fault, fault === "txnOps" ? txnOpsMax : undefined);
+  return txn;
+}
+
+function checkedKeys({ keys, revision }: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision"> {
+  const reader = new ReadReader(keys);
+  let count = 0;
+  while (count <= READS_MAX && reader.next() !== undefined) count++;
+  demand(count > 0 && count <= READS_MAX, `a read has 1 to ${READS_MAX} keys`);
+  return { reads: new Uint8Array(keys), count, revision: revision };
+}
+
+function checkedRange(
+  { txn, bytes_max: bytesMax, pin, pinned }: ProtoMessage<"d_engine.remote.Range">,
+  limits: MemberLimits,
+): Pick<Call<"range">, "request" | "bytesMax" | "pin" | "pinned"> {
+  const [op] = checkedTxn(new Uint8Array(txn), limits).success;
+  demand(op?.kind === "range", "the transaction has no range");
+  demand(bytesMax === 0 || op.request.sortBy === "key", "pages are sorted by key");
+  return { request: op.request, bytesMax: Math.min(bytesMax, PAGE_BYTES_MAX), pin, pinned };
+}
+
+function checkedFreshness({ freshness }: RemoteRequest): Omit<Freshness, "timeoutMs"> {
+  const consistency = WIRE_CONSISTENCIES[freshness?.consistency ?? 0];
+  demand(consistency !== undefined, "the consistency is unknown");
+  return { consistency, minRevision: freshness?.min_revision ?? 0, stalenessMsMax: freshness?.staleness_ms_max };
+}
+
+function checkedChange(change: ProtoMessage<"d_engine.remote.Change">): ClusterChange {
+  const { what, peer_address: peerAddress, promotable } = change;
+  if (what === "finishUpgrade") return { what, featureLevel: 0 };
+  const id = memberId(change.id);
+  if (what === "remove" || what === "promote" || what === "demote" || what === "repair") return { what, id };
+  if (what === "replace") return { what, id, by: memberId(change.by) };
+  demand(what === "add" || what === "update", "the change is unknown");
+  demand(areDialable(peerAddress), 'the address of a member is "host:port"');
+  return what === "add" ? { what, id, peerAddress, promotable } : { what, id, peerAddress };
+}
+
+function memberId(id: string): string {
+  demand(isMemberId(id), "the id of a member has 16 hex digits");
+  return id;
+}
+
+function refused(code: RefusalCode, max: number = limitOf(code)): EngineError {
+  return refusalError({ code, max, lease: undefined });
+}
+
+function demand(holds: boolean, reason: string): asserts holds {
+  if (!holds) throw invalidArgument("request", reason);
+}

@@ -1,0 +1,70 @@
+/**
+ * One watch of a remote client. It shares a feed with all watches of this thread that want the
+ * same, and passes the feed's entries on while the client has credit.
+ */
+import { FeedMember, type WatchReader } from "../../client/watches/feed-member.ts";
+import type { WatchFeed } from "../../client/watches/feed.ts";
+import type { LocalWatches, WatchOrder } from "../../client/watches/watches.ts";
+import type { EngineError } from "../../errors.ts";
+import type { CallId, FromNode, Watched } from "../../node/context/boundary.ts";
+import { WATCHED_CREDIT_BYTES, watchedOf } from "./protocol.ts";
+
+/** The stream of the watch. */
+export interface WatchOutlet {
+  /** Tells whether the stream has room. If not, it wakes the watch when it has. */
+  hasRoomFor(watch: RelayedWatch): boolean;
+  send(answer: FromNode): void;
+  /** The watch has ended. Without an error, the client was told already. */
+  onWatchEnd(id: CallId, error: EngineError | undefined): void;
+}
+
+export class RelayedWatch implements WatchReader {
+  readonly gathers = false;
+  readonly member: FeedMember;
+  readonly #id: CallId;
+  readonly #outlet: WatchOutlet;
+  #creditBytes = 0;
+
+  constructor(watches: LocalWatches, order: WatchOrder, id: CallId, outlet: WatchOutlet) {
+    this.member = new FeedMember(watches, order, this);
+    this.#id = id;
+    this.#outlet = outlet;
+  }
+
+  credit(bytes: number): void {
+    this.#creditBytes += bytes;
+    this.member.wake();
+  }
+
+  isReady(): boolean {
+    return this.#creditBytes > 0 && this.#outlet.hasRoomFor(this);
+  }
+
+  onRegistered(revision: number): void {
+    this.#outlet.send({ kind: "watching", call: this.#id, revision });
+  }
+
+  take(feed: WatchFeed, at: number): number {
+    const entry = this.member.unrepeated(feed.entry(at));
+    if (entry !== undefined) this.#send({ ...entry.watched, call: this.#id });
+    return at + 1;
+  }
+
+  onProgress(revision: number): void {
+    this.#send(watchedOf(this.#id, { what: "progress", revision }));
+  }
+
+  onCompacted(compactRevision: number): void {
+    this.#send(watchedOf(this.#id, { what: "ended", compactRevision }));
+    this.#outlet.onWatchEnd(this.#id, undefined);
+  }
+
+  onEnd(error: EngineError): void {
+    this.#outlet.onWatchEnd(this.#id, error);
+  }
+
+  #send(watched: Watched): void {
+    this.#creditBytes -= WATCHED_CREDIT_BYTES + watched.bytes.length;
+    this.#outlet.send(watched);
+  }
+}

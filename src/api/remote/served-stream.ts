@@ -1,0 +1,270 @@
+/**
+ * Serves one stream of the protocol of connect(). It passes the client's requests to the node as
+ * calls of this thread, and the answers back. When the stream ends, all that the client has left
+ * behind is cancelled. It knows no sockets, so a simulated member uses it too.
+ */
+import type { EngineInternals } from "../../client/opening/engine-internals.ts";
+import { EngineError, invalidArgument, toWire } from "../../errors.ts";
+import type { CallId, FromNode, MembersState, NodeStatus } from "../../node/context/boundary.ts";
+import { bytesOfAnswer, isHeldCall } from "../../node/context/call-table.ts";
+import type { AnswerRoom } from "../answer-room.ts";
+import type { MessageInit } from "../schema/messages.ts";
+import { checkedCall, checkedWatch, type AnsweredCall, type RemoteRequest } from "./checked-requests.ts";
+import { packAnswer, STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX, type MemberLimits, type RemoteAnswer } from "./protocol.ts";
+import { RelayedWatch, type WatchOutlet } from "./relayed-watch.ts";
+
+/** The calls of one stream: those under way, and as many scans and backups between two pages. */
+const RELAYED_MAX = 2 * STREAM_CALLS_MAX;
+/** The memory of a call besides its bytes. */
+const CALL_BYTES = 1_024;
+/** A longer answer to a read does not queue behind others. It is read again when its turn comes. */
+const QUEUED_ANSWER_BYTES_MAX: number = 16 << 10;
+/** In these states a member serves nobody. Its clients turn to another one. */
+const ENDED_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
+
+export interface ServedStreamOptions {
+  readonly engine: EngineInternals;
+  /** The memory for the calls of all streams. */
+  readonly room: AnswerRoom;
+  readonly messageBytesMax: number;
+  /** Returns false if many bytes are waiting. Then onWritable() must be called when they have left. */
+  send(answer: MessageInit<"d_engine.remote.Answer">): boolean;
+  /** Ends the stream. An error that is no EngineError is a fault of this server. */
+  end(error: unknown): void;
+}
+
+/** A call of the client at the node. */
+interface Relayed {
+  readonly call: AnsweredCall;
+  readonly bytes: number;
+  /** The id under which the node knows it. */
+  id: CallId;
+  isPutOff: boolean;
+}
+
+export class ServedStream implements WatchOutlet {
+  readonly #options: ServedStreamOptions;
+  readonly #engine: EngineInternals;
+  readonly #limits: MemberLimits;
+  /** Both maps have the client's ids as keys. */
+  readonly #calls = new Map<CallId, Relayed>();
+  readonly #watches = new Map<CallId, RelayedWatch>();
+  /** These wait for room in the stream. Only the first of the reads can be at the node. */
+  readonly #blocked = new Set<RelayedWatch>();
+  readonly #putOff = new Set<Relayed>();
+  readonly #closed = new AbortController();
+  #isFull = false;
+  #isGreeting = false;
+  /** The status that the client knows. It is undefined before the greeting. */
+  #told: NodeStatus | undefined;
+
+  constructor(options: ServedStreamOptions) {
+    this.#options = options;
+    this.#engine = options.engine;
+    const { requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin } = options.engine.context.settings;
+    this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
+  }
+
+  /** Never throws. A request that makes no sense is answered with an error. */
+  receive(request: RemoteRequest): void {
+    if (this.#closed.signal.aborted) return;
+    try {
+      this.#serve(request);
+    } catch (error) {
+      this.#fail(request.id, error);
+    }
+  }
+
+  #serve(request: RemoteRequest): void {
+    const { id, hello, watch, credit } = request;
+    if (hello !== undefined) this.#greet(hello, request.timeout_ms).catch(this.#end);
+    else if (request.ping !== undefined) this.send({ kind: "pong" });
+    else if (request.cancel !== undefined) this.#cancel(id);
+    else if (credit !== undefined) this.#watches.get(id)?.credit(credit);
+    else if (request.progress !== undefined) this.#watches.get(id)?.member.requestProgress();
+    else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "its id is in use");
+    else if (watch === undefined) this.#relay(request);
+    else {
+      const relayed = new RelayedWatch(this.#engine.watches, checkedWatch(watch, this.#engine.watches.count), id, this);
+      this.#watches.set(id, relayed);
+      relayed.credit(watch.credit_bytes);
+      relayed.member.open();
+    }
+  }
+
+  /**
+   * A member that is behind the client first catches up with its leader. If the revision of the
+   * greeting is still lower than `seenRevision`, the cluster has lost data.
+   */
+  async #greet(seenRevision: number, timeoutMs: number): Promise<void> {
+    const { context, reads, status } = this.#engine;
+    if (this.#isGreeting) throw invalidArgument("request", "a stream has one greeting");
+    this.#isGreeting = true;
+    if (reads.revision() < seenRevision || status.node.clusterId === "")
+      await status.readMembers({ timeoutMs: Math.min(timeoutMs, STREAM_WAIT_MS_MAX), signal: this.#closed.signal });
+    if (context.ended || ENDED_STATES.has(status.state.value.kind)) throw notServing();
+    this.#told = status.node;
+    this.send({ kind: "hello", status: publicStatus(status.node), limits: this.#limits, leaderlessMs: status.leaderlessMs });
+    await Promise.all([status.state, status.leader, status.members].map((value) => this.#follow(value.follow(this.#closed.signal))));
+  }
+
+  async #follow(changes: AsyncIterable<unknown>): Promise<void> {
+    for await (const _ of changes) {
+      if (ENDED_STATES.has(this.#engine.status.state.value.kind)) throw notServing();
+      this.#tellStatus();
+    }
+  }
+
+  #tellStatus(): void {
+    const { node } = this.#engine.status;
+    if (this.#told === undefined || this.#told === node || ENDED_STATES.has(node.state.kind)) return;
+    this.#told = node;
+    this.send({ kind: "status", status: publicStatus(node) });
+  }
+
+  #relay(request: RemoteRequest): void {
+    const call = checkedCall(request, this.#limits);
+    // The node has its own bound on the bytes of writes.
+    const bytes = CALL_BYTES + ((request.read?.keys ?? request.range?.txn ?? request.read_txn)?.length ?? 0);
+    if (this.#calls.size >= RELAYED_MAX || !this.#options.room.keep(bytes)) {
+      const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: 50 };
+      throw new EngineError("OVERLOADED", "too many calls of remote clients are under way on this member", details);
+    }
+    const relayed = { call, bytes, id: 0, isPutOff: false };
+    this.#calls.set(call.call, relayed);
+    this.#ask(relayed).catch(this.#end);
+  }
+
+  async #ask(relayed: Relayed): Promise<void> {
+    const { call } = relayed;
+    const isWrite = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
+    try {
+      const own = this.#forNode(call);
+      const asked = this.#engine.context.calls.ask(call.timeoutMs, (id) => ({ ...own, call: id }), isWrite);
+      relayed.id = asked.call;
+      const answer = await asked.reply;
+      if (this.#calls.get(call.call) === relayed) this.#onAnswer(relayed, answer);
+    } catch (error) {
+      if (this.#calls.get(call.call) !== relayed) return;
+      this.#cancel(call.call);
+      this.#fail(call.call, error);
+    }
+  }
+
+  /** Puts the node's ids in the place of the client's. So a client can name only what is its own. */
+  #forNode(call: AnsweredCall): AnsweredCall {
+    // The keys move to the node's thread, and may be needed again.
+    if (call.kind === "read") return { ...call, reads: call.reads.slice() };
+    if (call.kind === "range") return { ...call, pinned: this.#calls.get(call.pinned)?.id ?? 0 };
+    if (call.kind !== "backup" || call.backup === 0) return call;
+    const first = this.#calls.get(call.backup);
+    if (first?.call.kind === "backup" && first.call.backup === 0) return { ...call, backup: first.id };
+    throw new EngineError("UNAVAILABLE", "the backup has ended with the connection on which it began", { reason: "noEndpoint" });
+  }
+
+  #onAnswer(relayed: Relayed, answer: FromNode): void {
+    const { call } = relayed;
+    const isRead = call.kind === "read" || call.kind === "range" || call.kind === "readTxn";
+    if (isRead && this.#isFull && !this.#putOff.has(relayed) && bytesOfAnswer(answer)!.length > QUEUED_ANSWER_BYTES_MAX) {
+      this.#cancelAtNode(relayed);
+      relayed.isPutOff = true;
+      this.#putOff.add(relayed);
+      return;
+    }
+    if (!isHeldCall(call)) this.#forget(relayed);
+    const told = answer.kind === "members" ? { ...answer, members: publicMembers(answer.members) } : answer;
+    this.send({ ...told, call: call.call } as FromNode);
+    if (this.#putOff.delete(relayed)) this.#askAgain();
+  }
+
+  #askAgain(): void {
+    const [first] = this.#putOff;
+    if (first?.isPutOff !== true || this.#isFull) return;
+    first.isPutOff = false;
+    this.#ask(first).catch(this.#end);
+  }
+
+  #fail(call: CallId, error: unknown): void {
+    const isGone = EngineError.is(error, "CLOSED") || (EngineError.is(error, "UNAVAILABLE") && ENDED_STATES.has(error.details.reason));
+    if (isGone || !EngineError.is(error)) this.#end(error);
+    else this.send({ kind: "failed", call, error: toWire(error) });
+  }
+
+  #cancel(id: CallId): void {
+    const watch = this.#watches.get(id);
+    if (watch !== undefined) {
+      this.#watches.delete(id);
+      this.#blocked.delete(watch);
+      watch.member.close();
+    }
+    const relayed = this.#calls.get(id);
+    if (relayed === undefined) return;
+    this.#forget(relayed);
+    this.#cancelAtNode(relayed);
+    if (this.#putOff.delete(relayed)) this.#askAgain();
+  }
+
+  #cancelAtNode({ call, id }: Relayed): void {
+    const { calls } = this.#engine.context;
+    calls.cancel(id);
+    if (isHeldCall(call)) calls.tell({ kind: "cancel", call: id });
+  }
+
+  #forget({ call, bytes }: Relayed): void {
+    this.#calls.delete(call.call);
+    this.#options.room.give(bytes);
+  }
+
+  /** A change of the status is sent first, because the answer may depend on it. */
+  send(answer: RemoteAnswer): void {
+    if (this.#closed.signal.aborted) return;
+    this.#tellStatus();
+    if (!this.#options.send(packAnswer(answer, this.#engine.reads.revision()))) this.#isFull = true;
+  }
+
+  hasRoomFor(watch: RelayedWatch): boolean {
+    if (this.#isFull) this.#blocked.add(watch);
+    return !this.#isFull;
+  }
+
+  onWatchEnd(id: CallId, error: EngineError | undefined): void {
+    this.#cancel(id);
+    if (error !== undefined) this.#fail(id, error);
+  }
+
+  onWritable(): void {
+    this.#isFull = false;
+    this.#askAgain();
+    for (const watch of this.#blocked) {
+      if (this.#isFull) break;
+      this.#blocked.delete(watch);
+      watch.member.wake();
+    }
+  }
+
+  readonly #end = (error: unknown): void => {
+    if (this.#closed.signal.aborted) return;
+    this.close();
+    this.#options.end(error);
+  };
+
+  /** Must be called when the stream has ended. */
+  close(): void {
+    this.#closed.abort();
+    this.#putOff.clear();
+    for (const id of [...this.#calls.keys(), ...this.#watches.keys()]) this.#cancel(id);
+  }
+}
+
+function notServing(): EngineError {
+  return new EngineError("CLOSED", "this member serves no clients any more", {});
+}
+
+function publicStatus(status: NodeStatus): NodeStatus {
+  return { ...status, members: publicMembers(status.members) };
+}
+
+/** Leaves out the incarnations. Members know each other by them. */
+function publicMembers(state: MembersState): MembersState {
+  return { ...state, members: state.members.map((member) => ({ ...member, incarnation: "" })) };
+}

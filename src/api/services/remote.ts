@@ -1,0 +1,42 @@
+/** The service for connect(). remote/served-stream.ts serves a stream. */
+import { AnswerRoom } from "../answer-room.ts";
+import { etcdError, wireError } from "../etcd-errors.ts";
+import type { ServiceHandlers } from "../handlers.ts";
+import { ServedStream } from "../remote/served-stream.ts";
+import type { ServiceContext } from "../service-context.ts";
+
+/** Returns the handlers. `messageBytesMax` is the size of the largest request that the server takes. */
+export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
+  const room = new AnswerRoom(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
+  return {
+    Calls: async (call) => {
+      let writable: Promise<void> | undefined;
+      const onWritable = (): void => {
+        writable = undefined;
+        stream.onWritable();
+      };
+      const end = (error: unknown): void => call.fail(wireError(error));
+      const stream = new ServedStream({
+        engine: context.backend.internals,
+        room,
+        messageBytesMax,
+        end,
+        send: (answer) => {
+          if (!call.send(answer)) writable ??= call.writable().then(onWritable).catch(end);
+          return writable === undefined;
+        },
+      });
+      const forgetStop = context.onStop(() => end(etcdError("stopped")));
+      try {
+        for await (const request of call) {
+          stream.receive(request);
+          // A client that does not read its answers cannot ask for more.
+          if (writable !== undefined) await writable;
+        }
+      } finally {
+        forgetStop();
+        stream.close();
+      }
+    },
+  };
+}
