@@ -18,11 +18,13 @@ const threads = {
   worker: "dist/node/threads/worker.js",
   "disk-worker": "dist/storage/thread/disk-worker.js",
   "front-worker": "dist/server/threads/front-worker.js",
+  "lease-worker": "dist/remote/lease-worker.js",
 };
 
 /** The modules that programs can import. package.json names the same ones. */
 const entries = {
   index: "./index.js",
+  client: "./remote/index.js",
   raft: "./raft.js",
   server: "./server/index.js",
   storage: "./storage/index.js",

@@ -12,6 +12,9 @@ export const Engine: {
   recover(options: RecoverOptions): Promise<RecoverResult>;
 } = { open: openEngine, restore: restoreEngine, recover: recoverEngine };
 
+export { connect } from "./remote/connect.ts";
+export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions } from "./remote/options.ts";
+
 export type {
   Comparison,
   DeleteOp,

@@ -1,7 +1,7 @@
 /**
- * Finds the files that the package's own threads run: the node, its disk, and a server's front
- * ends. The build makes files that need no others. So they can be copied to an application's
- * bundle.
+ * Finds the files that the package's own threads run: the node, its disk, a server's front ends,
+ * and the renewals of a remote client. The build makes files that need no others. So they can be
+ * copied to an application's bundle.
  *
  * Each file is named by a literal `new URL("./NAME", import.meta.url)`. By that, Webpack and
  * Next.js notice the file and copy it. `output: "standalone"` of Next.js does so too, but not if
@@ -37,6 +37,14 @@ export function frontThreadFile(): URL {
   }
 }
 
+export function leaseThreadFile(): URL {
+  try {
+    return absolute(new URL("./lease-worker.mjs", import.meta.url));
+  } catch {
+    return besideBundle("lease-worker.mjs");
+  }
+}
+
 /**
  * Throws if a bundler has replaced the literal. For example, Next.js with webpack makes it a path
  * of the web site.
@@ -56,10 +64,10 @@ export function hasThreadFile(file: URL): boolean {
 }
 
 /** Throws INVALID_ARGUMENT if a thread's file is missing. The error says what to do. */
-export function checkThreadFile(file: URL): void {
+export function checkThreadFile(file: URL, option: "workerUrl" | "thread" = "workerUrl"): void {
   if (hasThreadFile(file)) return;
   throw invalidArgument(
-    "workerUrl",
+    option,
     `${fileURLToPath(file)} is missing, the file that a thread of the engine runs. This looks like a bundle that has taken in d-engine without ` +
       `its threads. Either keep d-engine out of the bundle (Next.js: serverExternalPackages: ["d-engine"]; others: external: ["d-engine"]), or copy ` +
       `node_modules/d-engine/dist/*worker.mjs to where the bundle is. docs/production.md shows both for each bundler`,

@@ -32,6 +32,7 @@ import {
   type WatchBatch,
   type WatchEvent,
 } from "d-engine";
+import { connect } from "d-engine/client";
 import { createMemoryStorage, logStoreSuite, openDiskStorage, type LogStore, type Storage } from "d-engine/storage";
 
 // Opening.
@@ -364,4 +365,13 @@ export async function storage(): Promise<void> {
   await openDiskStorage({ directory: "./data", thread: "worker" });
   for (const { name, run } of logStoreSuite(() => Promise.resolve(disk))) void [name, run];
   await memory.close();
+}
+
+export async function remoteClient(): Promise<Client> {
+  await using client = await connect({ endpoints: ["db-1:2379"], tls: { ca: "ca.pem" }, auth: { token: () => Promise.resolve("t") } });
+  // @ts-expect-error only a member can lead
+  void client.isLeader;
+  // @ts-expect-error a user has a password
+  await connect({ endpoints: ["db-1:2379"], auth: { username: "app" } });
+  return await connect("127.0.0.1:2379");
 }

@@ -14,9 +14,10 @@ function copyThreads(directory: string, to: string): void {
   for (const name of readdirSync(dist)) if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(to, name));
 }
 
-/** Serves an engine on disk, writes to it, and reads over HTTP. */
+/** Serves an engine on disk, writes to it through connect() under a lock, and reads over HTTP. */
 const APPLICATION = `
 import { Engine } from "d-engine";
+import { connect } from "d-engine/client";
 import { serve } from "d-engine/server";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,8 +27,13 @@ async function main() {
   const dataDir = mkdtempSync(join(tmpdir(), "d-engine-toolchain-data-"));
   const engine = await Engine.open({ dataDir });
   const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 2 });
-  await engine.put("a", "served");
   engine.schedule("needs the cron library", "0 3 * * *", () => {});
+  let onThread;
+  const threadHasSpoken = new Promise((resolve) => (onThread = resolve));
+  const log = ({ level, message, fields }) => (level === "error" || fields.thread === "leases") && onThread(message);
+  const client = await connect({ endpoints: server.addresses, connectTimeoutMs: 20000, log });
+  await client.withLock("l", async () => client.put("a", (await threadHasSpoken).replace("connected", "served")));
+  await client.close();
   console.log(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text(), "by", server.frontEnds);
   await server.close();
   await engine.close();

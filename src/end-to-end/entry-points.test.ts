@@ -20,7 +20,7 @@ interface EntryPoint {
 const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
   "d-engine": {
     source: "src/index.ts",
-    values: ["Engine", "EngineError"],
+    values: ["Engine", "EngineError", "connect"],
     types: [
       "AnyEngineError",
       "Bytes",
@@ -35,6 +35,9 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "CollectionOptions",
       "CollectionView",
       "Comparison",
+      "ConnectAuthOptions",
+      "ConnectOptions",
+      "ConnectTlsOptions",
       "Consistency",
       "DeleteOp",
       "DeleteOptions",
@@ -120,6 +123,8 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "WatchOptions",
     ],
   },
+  // It passes on all types of "d-engine", and has none of its own.
+  "d-engine/client": { source: "src/remote/index.ts", values: ["EngineError", "connect"], types: [] },
   "d-engine/raft": {
     source: "src/raft.ts",
     values: ["RaftNode"],
@@ -214,6 +219,7 @@ test("the package has these entry points and no others", () => {
   };
   assert.deepEqual(Object.keys(manifest.exports), [
     ".",
+    "./client",
     "./storage",
     "./raft",
     "./server",

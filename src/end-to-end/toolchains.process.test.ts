@@ -18,6 +18,7 @@ function toolsOrSkip(t: TestContext): string | undefined {
 /** Uses every entry of the package, and makes a mistake that only the types can reveal. */
 const TYPED = `
 import { Engine, EngineError, type KeyValue } from "d-engine";
+import { connect, type Client } from "d-engine/client";
 import { RaftNode } from "d-engine/raft";
 import { serve } from "d-engine/server";
 import { openDiskStorage } from "d-engine/storage";
@@ -28,7 +29,8 @@ export async function main(): Promise<void> {
   const kv: KeyValue | undefined = await engine.get("a");
   // @ts-expect-error a value is text or bytes
   await engine.put("a", 2);
-  console.log(kv?.text(), EngineError.is(undefined), RaftNode.open, serve, openDiskStorage, createTestCluster);
+  const client: Client = await connect("127.0.0.1:2379");
+  console.log(client, kv?.text(), EngineError.is(undefined), RaftNode.open, serve, openDiskStorage, createTestCluster);
   await engine.close();
 }
 `;
@@ -61,6 +63,7 @@ test("Jest's CommonJS tests load every entry of the package, and run an engine, 
       const { tmpdir } = require("node:os");
       const { join } = require("node:path");
       const { Engine, EngineError } = require("d-engine");
+      const { connect } = require("d-engine/client");
       const { RaftNode } = require("d-engine/raft");
       const { serve } = require("d-engine/server");
       const { createMemoryStorage } = require("d-engine/storage");
@@ -81,6 +84,11 @@ test("Jest's CommonJS tests load every entry of the package, and run an engine, 
         await engine.put("a", "1");
         await engine.put(new Uint8Array([98]), Buffer.from("2"));
         expect((await engine.range({ all: true })).kvs.map((kv) => kv.text())).toEqual(["1", "2"]);
+        const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+        const client = await connect({ endpoints: server.addresses, connectTimeoutMs: 20000 });
+        expect((await client.withLock("l", () => client.get("b"))).text()).toBe("2");
+        await client.close();
+        await server.close();
       });
       test("errors have their codes", async () => {
         const error = await engine.put("a", 1).catch((error) => error);

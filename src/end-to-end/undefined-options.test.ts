@@ -36,6 +36,7 @@ import {
   type WatchOptions,
 } from "d-engine";
 import { z } from "zod";
+import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
 import { RaftNode, type RaftNodeOptions } from "d-engine/raft";
 import { serve, type ServeOptions, type ServerTlsOptions } from "d-engine/server";
 import { openDiskStorage, openSegmentRecordStore, type DiskStorageOptions, type SegmentRecordStoreOptions } from "d-engine/storage";
@@ -255,4 +256,18 @@ test("the other entries ignore undefined options", async () => {
   const cluster: Undefined<TestClusterOptions> = { nodes: undefined, seed: undefined, time: undefined, engine: undefined };
   await using three = await createTestCluster(cluster);
   await (await three.leader()).put("a", "1");
+});
+
+test("every option of connect() may be undefined", async () => {
+  const times = { connectTimeoutMs: undefined, timeoutMs: undefined, silenceMsMax: undefined };
+  const choices = { protocol: undefined, consistency: undefined, thread: undefined };
+  const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
+  const tls: Undefined<ConnectTlsOptions> = { ca: undefined, cert: undefined, key: undefined, serverName: undefined };
+  const auth: Undefined<ConnectAuthOptions> = {};
+  await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  await using server = await serve(engine, { listen: "127.0.0.1:0" });
+  await using client = await connect({ ...options, endpoints: server.addresses });
+  await client.put("a", "1");
+  const secure = connect({ endpoints: server.addresses, tls, auth: { ...auth, token: "t" }, connectTimeoutMs: 20 });
+  await assert.rejects(secure, { code: "UNAVAILABLE" });
 });

@@ -4,6 +4,7 @@
  * because the application on that machine would end too.
  */
 import { failure } from "../client/caller-stack.ts";
+import type { Client } from "../client/client.ts";
 import type { Engine } from "../client/engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 import { EngineError } from "../errors.ts";
@@ -29,8 +30,8 @@ const STREAMS: ReadonlySet<string | symbol> = new Set([
   Symbol.asyncIterator,
 ]);
 
-export interface FollowedEngine {
-  readonly engine: Engine;
+export interface FollowedEngine<C extends Client = Engine> {
+  readonly engine: C;
   /** Makes everything that is under way reject, because the machine has crashed. */
   end(): void;
 }
@@ -41,7 +42,7 @@ function toCaller(error: unknown): PromiseLike<never> {
   throw error;
 }
 
-export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine {
+export function followEngine<C extends Client>(target: C, driver: TimeDriver): FollowedEngine<C> {
   const rejects = new Set<(error: Error) => void>();
   let isOver = false;
   const gone = (): EngineError => new EngineError("CLOSED", "the machine crashed", {}, { mayHaveApplied: true });
@@ -85,7 +86,7 @@ export function followEngine(target: Engine, driver: TimeDriver): FollowedEngine
       isOver = true;
       for (const reject of [...rejects]) reject(gone());
       // The functions of jobs run in the test's own process. Only their signals can end them.
-      internalsOf(target)
+      internalsOf(target as Client as Engine)
         ?.scope.close()
         .catch(() => {});
     },

@@ -4,9 +4,12 @@
  */
 import { randomInt } from "node:crypto";
 import { checkChoice, checkOptions } from "../client/checks.ts";
+import type { Client } from "../client/client.ts";
 import type { Engine } from "../client/engine.ts";
 import type { EngineOptions } from "../client/options/engine-options.ts";
-import { invalidArgument } from "../errors.ts";
+import { EngineError, invalidArgument } from "../errors.ts";
+import type { ConnectOptions } from "../remote/options.ts";
+import { SimClients } from "./simulated/sim-clients.ts";
 import { followEngine, type FollowedEngine } from "./test-cluster-engine.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { HEALTHY_DISK } from "./simulated/sim-disk.ts";
@@ -45,6 +48,12 @@ export interface TestCluster extends AsyncDisposable {
   readonly engines: readonly Engine[];
   /** Returns the engine of this name. Throws if it is down. */
   engine(name: string): Engine;
+  /**
+   * Makes a client that is no member, as connect() does. It reaches the members over the simulated
+   * network, and closes with the cluster. For link() and partition(), the clients are named c1, c2
+   * and so on. `tls`, `auth` and `thread` have no effect.
+   */
+  connect(options?: Omit<ConnectOptions, "endpoints">): Promise<Client>;
   /** Waits until there is a leader. */
   leader(): Promise<Engine>;
   readonly clock: {
@@ -54,8 +63,8 @@ export interface TestCluster extends AsyncDisposable {
     advance(ms: number): Promise<void>;
   };
   /**
-   * Divides the network. Members of one group reach each other and nobody else. A name that is left
-   * out is alone.
+   * Divides the network. Members of one group reach each other and nobody else. A member that is
+   * left out is alone. A client that is left out keeps its links as they are.
    */
   partition(...groups: readonly (readonly string[])[]): void;
   /** Disturbs what is sent in one direction. */
@@ -116,6 +125,8 @@ class VirtualCluster implements TestCluster {
   readonly #cluster: SimCluster;
   readonly #driver: TimeDriver;
   readonly #followed = new Map<string, FollowedEngine>();
+  readonly #remotes: SimClients;
+  readonly #clients: Client[] = [];
   #closing: Promise<void> | undefined;
 
   constructor(cluster: SimCluster, seed: number, time: "virtual" | "real") {
@@ -123,7 +134,11 @@ class VirtualCluster implements TestCluster {
     this.#cluster = cluster;
     const driver = new TimeDriver(cluster.scheduler, time);
     this.#driver = driver;
-    cluster.onOpened = (node, engine) => this.#followed.set(node.name, followEngine(engine, driver));
+    this.#remotes = new SimClients(cluster);
+    cluster.onOpened = (node, engine) => {
+      this.#followed.set(node.name, followEngine(engine, driver));
+      this.#remotes.serve(node);
+    };
     this.clock = {
       now: () => new Date(WALL_EPOCH_MS + cluster.scheduler.now),
       sleep: (ms, options) => driver.sleep(ms, options?.signal),
@@ -149,6 +164,13 @@ class VirtualCluster implements TestCluster {
     return followed.engine;
   }
 
+  async connect(options: Omit<ConnectOptions, "endpoints"> = {}): Promise<Client> {
+    if (this.#closing !== undefined) throw new EngineError("CLOSED", "the cluster is closed", {});
+    const { engine: client } = followEngine(await this.#driver.wait(this.#remotes.connect(options)), this.#driver);
+    this.#clients.push(client);
+    return client;
+  }
+
   async leader(): Promise<Engine> {
     let found: Engine | undefined;
     await this.#driver.until(() => {
@@ -159,16 +181,13 @@ class VirtualCluster implements TestCluster {
   }
 
   partition(...groups: readonly (readonly string[])[]): void {
-    for (const name of groups.flat()) this.#node(name);
-    this.#cluster.network.partition(
-      this.#cluster.nodes.map(({ name }) => name),
-      groups,
-    );
+    const named = groups.flat().map((name) => this.#machine(name));
+    this.#cluster.network.partition([...new Set([...this.#cluster.nodes.map(({ name }) => name), ...named])], groups);
   }
 
   link(from: string, to: string, fault: LinkFault | "cut"): void {
     const { lossRate = 0, duplicateRate = 0, delayMs } = fault === "cut" ? {} : fault;
-    this.#cluster.network.setLinkFaults(this.#node(from).name, this.#node(to).name, {
+    this.#cluster.network.setLinkFaults(this.#machine(from), this.#machine(to), {
       ...HEALTHY_LINK,
       ...(delayMs === undefined ? {} : { delayMinMs: delayMs, delayMaxMs: delayMs }),
       lossRate,
@@ -239,9 +258,15 @@ class VirtualCluster implements TestCluster {
     for (const node of this.#cluster.nodes) {
       if (node.process?.isPaused === true) this.#cluster.resume(node);
     }
+    await Promise.all(this.#clients.map((client) => client.close()));
     await Promise.all(this.engines.map((engine) => engine.close()));
     for (const node of this.#cluster.nodes) this.#cluster.kill(node);
     this.#driver.close();
+  }
+
+  /** Returns the name of a client or a node. Throws for any other. */
+  #machine(name: string): string {
+    return this.#remotes.names.includes(name) ? name : this.#node(name).name;
   }
 
   #node(name: string): SimNode {

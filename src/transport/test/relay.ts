@@ -7,6 +7,7 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 export class Relay {
   readonly #target: string;
   readonly #sockets = new Set<Socket>();
+  readonly #toTarget = new WeakSet<Socket>();
   #isCut = false;
   /** The number of connections that came in, also while the cable was cut. */
   dials = 0;
@@ -19,6 +20,7 @@ export class Relay {
     }
     const far = connect({ host: "127.0.0.1", port: Number(this.#target.slice(this.#target.lastIndexOf(":") + 1)) });
     this.#keep(far);
+    this.#toTarget.add(far);
     near.pipe(far);
     far.pipe(near);
     near.on("close", () => far.destroy());
@@ -50,6 +52,11 @@ export class Relay {
       socket.unpipe();
       socket.pause();
     }
+  }
+
+  /** The open connections still reach the member, but nothing comes back on them. */
+  dropAnswers(): void {
+    for (const socket of this.#sockets) if (this.#toTarget.has(socket)) socket.unpipe().resume();
   }
 
   async close(): Promise<void> {

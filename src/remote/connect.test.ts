@@ -1,0 +1,238 @@
+/** connect() over real sockets, to servers in this process. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { cpSync, mkdtempSync, rmSync } from "node:fs";
+import { createServer, type AddressInfo, type Socket } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { clientMethod } from "../api/codec/client-methods.ts";
+import { internalsOf } from "../client/opening/engine-internals.ts";
+import { freePorts } from "../host/node-free-ports.ts";
+import { until } from "../host/test/until.ts";
+import { connect, Engine, EngineError, type ConnectOptions } from "../index.ts";
+import { RpcServer } from "../rpc/index.ts";
+import { serve } from "../server/serve.ts";
+import { startServed } from "../server/test/wire.ts";
+import { MEMBER_TLS, STRANGER_TLS } from "../transport/test/certificates.ts";
+import { batchesOf, connected, relayed } from "./test/clients.ts";
+
+const INLINE = { thread: "inline" } as const;
+const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
+
+function temporaryDirectory(context: TestContext): string {
+  const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
+  context.after(() => rmSync(directory, { recursive: true, force: true }));
+  return directory;
+}
+
+/** Returns the address of a port that accepts connections and says nothing. */
+async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promise<string> {
+  const server = createServer((socket) => sockets.push(socket.on("error", () => {}))).listen(0, "127.0.0.1");
+  context.after(() => {
+    for (const socket of sockets) socket.destroy();
+    server.close();
+  });
+  await once(server, "listening");
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+test("connect() refuses bad options, and shows no secret in its errors", async () => {
+  const endpoints = ["127.0.0.1:1"];
+  const auths = ["secret", { username: "u" }, { token: "secret\n" }, { token: "secret", password: "secret" }, null];
+  const more = [{ protocol: "grpc" }, { timeout: 1 }, { silenceMsMax: 0 }, { connectTimeoutMs: Number.NaN }, { log: 1 }, { thread: "" }];
+  const tlses = [false, null, { cert: "x" }, { ca: "/no/such/file" }, { cert: MEMBER_TLS.cert, key: STRANGER_TLS.key }];
+  for (const options of [
+    ...[undefined, null, 7, "", "host", {}, { endpoints: [] }, { endpoints: "a:1" }, { endpoints: [1] }],
+    { endpoints: ["http://a:1"], tls: true },
+    ...[...more, ...auths.map((auth) => ({ auth })), ...tlses.map((tls) => ({ tls }))].map((each) => ({ endpoints, ...each })),
+  ]) {
+    await assert.rejects(
+      connect(options as ConnectOptions),
+      { code: "INVALID_ARGUMENT", message: /^(?!.*secret)/s },
+      JSON.stringify(options),
+    );
+  }
+});
+
+test("connect() passes over dead and hung endpoints, and names each if none answers", async (context) => {
+  const endpoints = [await hungEndpoint(context), `127.0.0.1:${(await freePorts(1))[0]}`, await hungEndpoint(context)];
+  const failed = { code: "UNAVAILABLE", details: { reason: "noEndpoint" }, message: /(?=.*ECONNREFUSED)(?=.*within 200 ms)/ };
+  await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), failed);
+  const { address } = await startServed(context, {}, INLINE);
+  const begun = performance.now();
+  const client = await connected(context, { endpoints: [...endpoints, address], ...PATIENT, log: () => assert.fail("a bad logger") });
+  await client.put("k", "v");
+  assert.ok(performance.now() - begun < PATIENT.connectTimeoutMs);
+});
+
+test("an error through connect() has the stack of its caller", async (context) => {
+  const { address } = await startServed(context, {}, INLINE);
+  for (const protocol of ["auto", "etcd"] as const) {
+    const client = await connected(context, { endpoints: [address], protocol, ...PATIENT });
+    const calls = [
+      () => client.put("k", "v", { lease: "abc" }),
+      () => client.get("k", { revision: 99 }),
+      () => client.get("k", { minRevision: 99, timeoutMs: 10 }),
+      () => connect({ endpoints: ["127.0.0.1:1"], connectTimeoutMs: 10 }),
+    ];
+    const ownFunctionOfTheCaller = async (call: () => Promise<unknown>): Promise<void> => void (await call());
+    for (const call of calls) await assert.rejects(ownFunctionOfTheCaller(call), { stack: /ownFunctionOfTheCaller/ });
+  }
+});
+
+test("writes are applied once over cut and half-open connections, and the given endpoint stays in use", async (context) => {
+  const { address: direct, engine } = await startServed(context, { advertise: [`http://${await hungEndpoint(context)}`] }, INLINE);
+  const { relay, address } = await relayed(context, direct);
+  const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 400 });
+  const next = batchesOf(client.watch("n"));
+  assert.equal(await client.increment("n"), 1);
+  relay.dropAnswers();
+  const second = client.increment("n");
+  await until(async () => (await engine.get("n"))?.text() === "2");
+  relay.cut();
+  relay.mend();
+  assert.equal(await second, 2);
+  relay.dropAnswers();
+  assert.equal(await client.increment("n"), 3);
+  relay.freeze();
+  assert.equal(await engine.increment("n"), 4);
+  for (const count of ["1", "2", "3", "4"]) {
+    const batch = await next();
+    assert.equal(batch.kind === "events" && batch.events[0]?.kind === "put" && batch.events[0].kv.text(), count);
+  }
+  assert.ok(relay.dials >= 4);
+});
+
+test("long answers, and requests that are too long for the server, leave the connection as it is", async (context) => {
+  const { address: direct } = await startServed(context, { requestBytesMax: 200_000 }, INLINE);
+  const { relay, address } = await relayed(context, direct);
+  const messages: string[] = [];
+  const log = ({ message }: { message: string }): void => void messages.push(message);
+  const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 30_000, log });
+  await Promise.all(Array.from({ length: 10 }, (_, i) => client.put(`k${i}`, "x".repeat(100_000))));
+  const ranges = await Promise.all(Array.from({ length: 20 }, () => client.range({ all: true })));
+  assert.ok(ranges.every(({ kvs }) => kvs.length === 10 && kvs[9]!.value.length === 100_000));
+  await assert.rejects(client.put("k", "x".repeat(200_000)), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(client.getMany(Array.from({ length: 10 }, () => "k".repeat(30_000))), { code: "INVALID_ARGUMENT" });
+  assert.deepEqual([relay.dials, messages.filter((message) => message === "connected").length], [1, 1]);
+});
+
+for (const [way, protocol] of [
+  ["a backup", "auto"],
+  ["an old copy of the disk", "auto"],
+  ["an old copy of the disk", "etcd"],
+] as const) {
+  test(`a restore is a gap for watches, and ends leases: ${way}, protocol ${protocol}`, async (context) => {
+    const opened: { close(): Promise<void> }[] = [];
+    const stop = async (): Promise<void> => void (await Promise.all(opened.splice(0).map((each) => each.close())));
+    context.after(stop);
+    const directory = temporaryDirectory(context);
+    const [first, second, listen] = [join(directory, "first"), join(directory, "second"), `127.0.0.1:${(await freePorts(1))[0]}`];
+    const start = async (dataDir: string): Promise<Engine> => {
+      const engine = await Engine.open({ dataDir, name: "n1", unsafeNoFsync: true, ...INLINE });
+      opened.push(await serve(engine, { listen }), engine);
+      return engine;
+    };
+    const engine = await start(first);
+    const client = await connected(context, { endpoints: [listen], protocol, ...PATIENT, ...INLINE });
+    const lease = await client.lease({ ttlMs: 600_000 });
+    await client.put("k", "old");
+    const view = await client.view("k");
+    const [strict, lenient] = [batchesOf(client.watch("k")), batchesOf(client.watch("k", { onGap: "reset" }))];
+    if (way === "a backup") await Engine.restore({ from: engine.maintenance.backup(), dataDir: second, name: "n1" });
+    await client.get("k");
+    await stop();
+    if (way !== "a backup") cpSync(first, second, { recursive: true });
+    await start(first);
+    await client.put("k", "lost");
+    assert.deepEqual(
+      [(await strict()).kind, (await lenient()).kind, lease.signal.aborted],
+      ["events", "events", false],
+      "a restart is none",
+    );
+    await stop();
+    await start(second);
+    await assert.rejects(strict(), { code: "COMPACTED" });
+    const reset = await lenient();
+    assert.deepEqual(reset.kind === "reset" && [reset.reason, reset.kvs.map((kv) => kv.text())], ["restored", ["old"]]);
+    assert.ok(lease.signal.aborted);
+    await until(() => view.get("k")?.text() === "old");
+    const { revision } = await client.put("k", "new");
+    assert.equal((await lenient()).revision, revision);
+    await client.close();
+  });
+}
+
+test("a client with TLS never dials a discovered address without it, and trusts only its authority", async (context) => {
+  const { ca, cert, key } = MEMBER_TLS as { ca: string; cert: string; key: string };
+  const { address: direct, engine } = await startServed(context, { tls: { ca, cert, key, requireClientCert: true } }, INLINE);
+  const [plain, secure]: [Socket[], Socket[]] = [[], []];
+  const told = [`http://${await hungEndpoint(context, plain)}`, `https://${await hungEndpoint(context, secure)}`];
+  internalsOf(engine)!.addresses.add(told);
+  await until(async () => (await engine.members()).members[0]!.clientAddresses.includes(told[0]!));
+  const options = { endpoints: [direct], auth: { username: "u", password: "p" }, ...PATIENT };
+  await assert.rejects(connect({ ...options, tls: { ca: STRANGER_TLS.ca, cert, key }, connectTimeoutMs: 100 }), { code: "UNAVAILABLE" });
+  const client = await connected(context, { ...options, tls: { ca, cert, key } });
+  await client.put("k", "v");
+  await engine.close();
+  await until(() => secure.length > 0);
+  await sleep(150);
+  assert.equal(plain.length, 0);
+});
+
+test("another cluster at a discovered address is not used", async (context) => {
+  const stranger = await startServed(context, {}, INLINE);
+  const { address, server, engine } = await startServed(context, { advertise: [`http://${stranger.address}`] }, INLINE);
+  await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
+  const client = await connected(context, address);
+  await server.close();
+  await until(async () => /another cluster/.test(String(await client.put("k", "v", { timeoutMs: 50 }).catch((error: unknown) => error))));
+  assert.equal(await stranger.engine.get("k"), undefined);
+});
+
+test("if the cluster has no room for a session, a write is sent once and never again", async (context) => {
+  const { address: direct, engine } = await startServed(context, {}, INLINE);
+  const open = (window: number): Promise<unknown> =>
+    internalsOf(engine)!.context.command({ signal: undefined, timeoutMs: 30_000 }, (batch) =>
+      batch.openSession({ window, lifeMs: 600_000 }),
+    );
+  await Promise.allSettled(Array.from({ length: 128 }, (_, i) => open(i < 64 ? 65_536 : 1_024)));
+  const { relay, address } = await relayed(context, direct);
+  const client = await connected(context, address);
+  await client.increment("n");
+  relay.dropAnswers();
+  const lost = assert.rejects(client.increment("n"), { code: "UNAVAILABLE", mayHaveApplied: true });
+  await until(async () => (await engine.get("n"))?.text() === "2");
+  relay.cut();
+  relay.mend();
+  await lost;
+  assert.equal(await client.increment("n"), 3);
+});
+
+test("a server whose answers make no sense fails calls, and not the process", async (context) => {
+  const { client: wire, server } = await startServed(context, {}, INLINE);
+  const real = wire.stream("d_engine.remote.Remote", "Calls");
+  real.send({ hello: 0 });
+  const greeting = (await real[Symbol.asyncIterator]().next()).value!;
+  await server.close();
+  let fieldsFor = (_id: number): string => greeting.fields;
+  const rpc = new RpcServer();
+  rpc.add(clientMethod("d_engine.remote.Remote", "Calls"), async (call) => {
+    for await (const { id } of call) call.send({ revision: 1, fields: fieldsFor(id!), packed: [new Uint8Array(3)] });
+  });
+  const listener = createServer((socket) => rpc.accept(socket)).listen(0, "127.0.0.1");
+  context.after(() => Promise.all([listener.close(), rpc.close({ graceMs: 0 })]));
+  await once(listener, "listening");
+  const endpoints = [`127.0.0.1:${(listener.address() as AddressInfo).port}`];
+  for (const kind of ["read", "written", "failed", "status", "hello", "closed", "shared", "watched", "leases", "lost"]) {
+    fieldsFor = (call) => (call === 0 ? greeting.fields : JSON.stringify({ kind, call }));
+    const client = await connected(context, { endpoints, ...PATIENT, timeoutMs: 20 });
+    client.watch("k");
+    await assert.rejects(client.get("k"), (error) => EngineError.is(error) && error.code !== "CLOSED", kind);
+    await client.close();
+  }
+  fieldsFor = () => "null";
+  await assert.rejects(connect({ endpoints, connectTimeoutMs: 50 }), { code: "UNAVAILABLE" });
+});

@@ -1,0 +1,72 @@
+/** Makes links over real connections. The first server that answers decides the protocol for good. */
+import { clientMethod } from "../api/codec/client-methods.ts";
+import { EngineError, messageOf } from "../errors.ts";
+import type { Clock } from "../host/clock.ts";
+import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
+import { openEtcdLink } from "./etcd/etcd-link.ts";
+import { EtcdMembers } from "./etcd/etcd-status.ts";
+import { Channel, readClientTls } from "./grpc/channel.ts";
+import type { Credentials } from "./grpc/credentials.ts";
+import type { ConnectSettings } from "./options.ts";
+import { openOwnLink, type CallStream, type CallStreamListener } from "./own-link.ts";
+import { noEndpoint, type Dial, type DialOptions, type MemberLink } from "./routing/link.ts";
+
+const CALLS = clientMethod("d_engine.remote.Remote", "Calls");
+
+/** Throws INVALID_ARGUMENT if the certificates cannot be read. */
+export function createDial(settings: ConnectSettings, credentials: Credentials, clock: Clock): Dial {
+  if ((settings.tls.ca ?? settings.tls.cert) !== undefined) readClientTls(settings.tls);
+  const members = new EtcdMembers();
+  let protocol: MemberLink["protocol"] | undefined = settings.protocol === "etcd" ? "etcd" : undefined;
+  const open = async (channel: Channel, options: DialOptions): Promise<MemberLink> => {
+    if (!channel.hasToken) await channel.renewToken();
+    try {
+      if (protocol !== "etcd") return await channel.authorized(() => openOwn(channel, options));
+    } catch (error) {
+      if (protocol === "d-engine" || !RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
+    }
+    return openEtcdLink({ channel, clock, members }, options);
+  };
+  return async (address, options) => {
+    const channel = new Channel(address, settings, credentials);
+    options.signal.addEventListener("abort", () => channel.close());
+    try {
+      const link = await open(channel, options);
+      protocol ??= link.protocol;
+      // A write that has numbers must never be sent again in a protocol that has none.
+      if (link.protocol !== protocol) throw noEndpoint(`it does not speak the protocol of ${protocol}`);
+      return link;
+    } catch (error) {
+      channel.close();
+      throw EngineError.is(error) ? error : noEndpoint(messageOf(RpcError.is(error) ? (error.cause ?? error) : error), error);
+    }
+  };
+}
+
+/** Rejects with the RpcError of the stream. The channel can still be used then. */
+async function openOwn(channel: Channel, options: DialOptions): Promise<MemberLink> {
+  let isLinked = false;
+  const open = (listener: CallStreamListener): CallStream => {
+    const call = channel.stream(CALLS);
+    const read = async (): Promise<void> => {
+      for await (const answer of call) listener.onMessage(answer);
+      throw new Error("the server has ended the stream");
+    };
+    read().catch((error: unknown) => listener.onEnd(noEndpoint(`the connection is lost: ${messageOf(error)}`, error)));
+    channel.onLost = () => listener.onEnd(noEndpoint("the connection is lost"));
+    return {
+      get heard() {
+        return channel.heard;
+      },
+      send: (request) => call.send(request),
+      close: () => (isLinked ? channel.close() : call.cancel()),
+    };
+  };
+  try {
+    const link = await openOwnLink(open, options);
+    isLinked = true;
+    return link;
+  } catch (error) {
+    throw (error as EngineError).cause ?? error;
+  }
+}

@@ -1,0 +1,77 @@
+/** Turns etcd's errors into the engine's. An etcd tells them apart only by their texts. */
+import { compacted, refusalError } from "../../client/calls/refusal-errors.ts";
+import { asEngineError, EngineError, invalidArgument } from "../../errors.ts";
+import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
+import type { EtcdCalls } from "./etcd-calls.ts";
+
+/** What an error may have to name. */
+export interface FailedEtcdCall {
+  readonly access: "read" | "write" | "admin";
+  readonly timeoutMs: number;
+  readonly lease?: string | undefined;
+}
+
+/** Tells whether the member or the way to it is gone, and not only this call has failed. */
+export function isEtcdGone(error: unknown): error is RpcError {
+  return RpcError.is(error) && error.code === GrpcStatus.UNAVAILABLE && !isEtcdBusy(error);
+}
+
+/** Tells whether the same call may soon succeed on this member, for example after an election. */
+export function isEtcdBusy(error: unknown): boolean {
+  if (!RpcError.is(error)) return false;
+  // A member that shuts down cancels its calls.
+  if (error.code === GrpcStatus.CANCELLED) return true;
+  return /^etcdserver: (no leader|leader changed|request timed out|unhealthy cluster)|proposal dropped|not a primary lessor/.test(
+    error.message,
+  );
+}
+
+/** Only a known refusal promises that a write has changed nothing. */
+export async function etcdFailure(cause: unknown, etcd: EtcdCalls, call: FailedEtcdCall): Promise<EngineError> {
+  if (!RpcError.is(cause)) return asEngineError(cause);
+  const { message, code, mayHaveRun } = cause;
+  if (message.endsWith("has been compacted")) return compacted(await compactRevisionOf(etcd));
+  const refusal = refusalOf(cause, etcd, call);
+  if (refusal !== undefined) return refusal;
+  const { timeoutMs, access } = call;
+  const options = { mayHaveApplied: access !== "read" && mayHaveRun };
+  // An etcd sees the deadline of a call too, and has several ways to say that it has passed.
+  if (code === GrpcStatus.DEADLINE_EXCEEDED || etcd.leftMs <= 1 || /timed out|deadline exceeded/.test(message))
+    return new EngineError("TIMEOUT", `etcd has not answered within ${timeoutMs} ms`, { timeoutMs, waitedFor: "quorum" }, options);
+  if (code === GrpcStatus.RESOURCE_EXHAUSTED)
+    return new EngineError("OVERLOADED", message, { limit: "answerBytes", max: ANSWER_MESSAGE_BYTES_MAX, retryAfterMs: 0 }, options);
+  if (isEtcdBusy(cause)) return new EngineError("UNAVAILABLE", message, { reason: "noLeader" }, options);
+  return new EngineError("REFUSED", message, { reason: message }, options);
+}
+
+function refusalOf({ message, code }: RpcError, etcd: EtcdCalls, { access, lease = "" }: FailedEtcdCall): EngineError | undefined {
+  const says = (text: string): boolean => message.includes(text);
+  if (says("lease not found")) return refusalError({ code: "leaseNotFound", max: 0, lease });
+  if (says("lease already exists")) return refusalError({ code: "leaseExists", max: 0, lease });
+  if (says("key not found")) return refusalError({ code: "keyNotFound", max: 0, lease });
+  if (says("future revision")) return refusalError({ code: "future", max: etcd.connection.revision, lease });
+  if (says("member not found")) return new EngineError("NOT_FOUND", message, { what: "member", id: "" });
+  if (says("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
+  if (says("too many requests")) return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: 100 });
+  // An etcd applies the write that crosses its quota, and then answers with this error.
+  if (says("space exceeded")) return new EngineError("NO_SPACE", message, { of: "quota", used: 0, max: 0 }, { mayHaveApplied: true });
+  if (code === GrpcStatus.INVALID_ARGUMENT || says("grpc: received message larger")) return invalidArgument("request", message);
+  if (code === GrpcStatus.UNIMPLEMENTED) return new EngineError("UNSUPPORTED", message, { feature: "call", server: "etcd" });
+  return code === GrpcStatus.FAILED_PRECONDITION ? new EngineError("REFUSED", message, { reason: message }) : undefined;
+}
+
+/**
+ * Only a watch is told where etcd's history begins. If this user may not watch the first key, the
+ * present revision is returned, which can certainly be read.
+ */
+async function compactRevisionOf(etcd: EtcdCalls): Promise<number> {
+  const stream = etcd.open("Watch", "Watch");
+  stream.send({ create_request: { key: Uint8Array.of(0), start_revision: 1 } });
+  try {
+    for await (const { canceled, compact_revision: revision } of stream) if (canceled) return revision || etcd.connection.revision;
+  } catch {
+    // The caller's error is COMPACTED in any case.
+  }
+  return etcd.connection.revision;
+}

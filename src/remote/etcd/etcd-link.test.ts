@@ -1,0 +1,128 @@
+/** What a client must do differently for a real etcd. The promises of all clients are in the suite. */
+import assert from "node:assert/strict";
+import { generateKeyPairSync } from "node:crypto";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../host/test/until.ts";
+import { connect } from "../../index.ts";
+import { Servers } from "../../server/test/servers.ts";
+import { bytes, skipWithout, WireClient } from "../../server/test/wire.ts";
+import { batchesOf, connected, QUICK_ETCD, relayed, TESTED_ETCDS } from "../test/clients.ts";
+
+const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
+const AUTH = "etcdserverpb.Auth";
+
+/** Starts an etcd whose tokens last three seconds at most. The user "app" may use the keys below "app/". */
+async function startWithUsers(context: TestContext, program: string): Promise<{ readonly address: string; readonly wire: WireClient }> {
+  const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
+  context.after(() => rmSync(directory, { recursive: true }));
+  const keyFile = join(directory, "key.pem");
+  writeFileSync(keyFile, generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "sec1", format: "pem" }));
+  const flags = [...QUICK_ETCD, "--bcrypt-cost", "4", "--auth-token", `jwt,priv-key=${keyFile},sign-method=ES256,ttl=3s`];
+  const address = (await Servers.start(context, program, 1, { flags: () => flags })).addresses[0]!;
+  const wire = new WireClient(context, address);
+  for (const name of ["root", "app"]) {
+    await wire.call(AUTH, "UserAdd", { name, password: "right", options: {} });
+    await wire.call(AUTH, "RoleAdd", { name });
+    await wire.call(AUTH, "UserGrantRole", { user: name, role: name });
+  }
+  await wire.call(AUTH, "RoleGrantPermission", { name: "app", perm: { permType: 2, key: bytes("app/"), range_end: bytes("app0") } });
+  await wire.call(AUTH, "AuthEnable", {});
+  return { address, wire };
+}
+
+describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, () => {
+  for (const { version, program } of TESTED_ETCDS) {
+    const start = (context: TestContext): Promise<Servers> => Servers.start(context, program, 1, { flags: () => QUICK_ETCD });
+
+    test(`a write that may have left is never repeated, and reads and watches go on: ${version}`, async (context) => {
+      const direct = (await start(context)).addresses[0]!;
+      const other = await connected(context, direct);
+      for (const fault of ["cut", "half-open"]) {
+        const { relay, address } = await relayed(context, direct);
+        const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 1_500 });
+        const watch = client.watch(fault);
+        await watch.ready();
+        relay.dropAnswers();
+        const put = assert.rejects(client.put(fault, "mine"), { code: "UNAVAILABLE", mayHaveApplied: true, isRetryable: false });
+        await until(async () => (await other.get(fault)) !== undefined);
+        const { revision } = await other.put(fault, "theirs");
+        const read = client.get(fault);
+        if (fault === "cut") relay.cut();
+        await put;
+        await client.put("later", "");
+        assert.deepEqual([(await read)?.text(), (await other.get(fault))?.version], ["theirs", 2]);
+        const next = batchesOf(watch);
+        assert.deepEqual([(await next()).revision, (await next()).revision], [revision - 1, revision]);
+      }
+    });
+
+    test(`what etcd cannot do is refused, and its special keys mean nothing special: ${version}`, async (context) => {
+      const client = await connected(context, (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!);
+      const { revision } = await client.put("a", "1");
+      for (const call of [
+        () => client.increment("a"),
+        () => client.put("a", "2", { ttlMs: 5_000 }),
+        () => client.txn({ success: [{ put: "a", value: "2" }], failure: [{ increment: "b" }] }),
+        () => client.lease({ ttlMs: 2_500 }),
+        () => client.lease({ ttlMs: 1_000 }),
+        () => client.cluster.finishUpgrade(),
+      ]) {
+        await assert.rejects(call(), { code: "UNSUPPORTED", mayHaveApplied: false });
+      }
+      for (const end of ["", "\0", "a"]) assert.equal((await client.delete({ start: "a", end })).revision, revision);
+      assert.deepEqual([await client.leases.list(), (await client.range({ all: true }, { maxModRevision: 0 })).kvs], [[], []]);
+      const many = await client.getMany(Array.from({ length: 257 }, (_, i) => (i % 2 === 0 ? "a" : "b")));
+      assert.ok(many.length === 257 && many.every((kv, i) => kv?.text() === (i % 2 === 0 ? "1" : undefined)));
+    });
+
+    test(`a compaction and a step back of the revision are gaps for a watch: ${version}`, async (context) => {
+      const servers = await start(context);
+      const client = await connected(context, { endpoints: servers.addresses, ...PATIENT });
+      await client.put("k", "1");
+      await client.maintenance.compact((await client.put("k", "2")).revision);
+      const [strict, lenient] = [client.watch("k"), batchesOf(client.watch("k", { fromRevision: 1, onGap: "reset" }))];
+      const first = await lenient();
+      assert.deepEqual(first.kind === "reset" && [first.reason, first.kvs[0]?.text()], ["compacted", "2"]);
+      await strict.ready();
+      // With the same flags, the new cluster has the same id.
+      await servers.stop(0, "SIGKILL");
+      rmSync(servers.directories[0]!, { recursive: true });
+      await servers.start(0);
+      assert.deepEqual(await lenient(), { kind: "reset", reason: "restored", revision: 1, kvs: [] });
+      await assert.rejects(batchesOf(strict)(), { code: "COMPACTED" });
+    });
+
+    test(`a client logs in again by itself, and asks for tokens before they expire: ${version}`, async (context) => {
+      const { address, wire } = await startWithUsers(context, program);
+      const options = { endpoints: [address], ...PATIENT };
+      const logIn = async (name: string): Promise<string> => (await wire.call(AUTH, "Authenticate", { name, password: "right" })).token;
+      for (const auth of [{ username: "app", password: "wrong" }, { token: "wrong" }, { token: () => assert.fail("down") }])
+        await assert.rejects(connect({ ...options, auth }), { code: "UNAUTHENTICATED" });
+      await assert.rejects(async () => (await connected(context, options)).get("app/k"), { code: "UNAUTHENTICATED" });
+      let asked = 0;
+      const byFunction = await connected(context, { ...options, silenceMsMax: 60_000, auth: { token: () => (asked++, logIn("app")) } });
+      const byPassword = await connected(context, { ...options, silenceMsMax: 60_000, auth: { username: "app", password: "right" } });
+      const byText = await connected(context, { ...options, auth: { token: await logIn("app") } });
+      const clients = [byPassword, byFunction];
+      const locks = await Promise.all(clients.map((client, at) => client.lock(`app/lock${at}`, { ttlMs: 3_000 })));
+      await sleep(4_100);
+      assert.ok(asked >= 3, "no call was refused, and yet the function was asked");
+      await assert.rejects(byText.put("app/k", ""), { code: "UNAUTHENTICATED", mayHaveApplied: false });
+      for (const [at, client] of clients.entries()) {
+        const next = batchesOf(client.watch("app/k"));
+        await locks[at]!.txn({ success: [{ put: "app/k", value: "" }] });
+        await next();
+        // A change of the roles makes all tokens invalid.
+        await wire.call(AUTH, "RoleAdd", { name: `role${at}` }, { headers: ["token", await logIn("root")] });
+        assert.equal((await client.put("app/k", "", { prevKv: true })).prevKv?.version, 2 * at + 1);
+        await assert.rejects(client.put("other", ""), { code: "PERMISSION_DENIED", mayHaveApplied: false });
+        await assert.rejects(client.watch("other").ready(), { code: "PERMISSION_DENIED" });
+        await client.close();
+      }
+    });
+  }
+});

@@ -1,0 +1,226 @@
+/** A link in etcd's protocol. It translates each call for a node into requests for etcd, and back. */
+import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
+import type { MemberLimits } from "../../api/remote/protocol.ts";
+import { OP_LEASE_GRANT } from "../../core/kv/commands/command.ts";
+import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
+import { EngineError, messageOf, toWire } from "../../errors.ts";
+import type { CallId, FromNode, NodeStatus, ToNode } from "../../node/context/boundary.ts";
+import type { Call } from "../../node/context/call-table.ts";
+import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
+import { LinkOutput, noEndpoint, type DialOptions, type LinkListener, type MemberLink } from "../routing/link.ts";
+import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
+import { etcdFailure, isEtcdBusy, isEtcdGone, type FailedEtcdCall } from "./etcd-failures.ts";
+import { readEtcdKeys, readEtcdLease, readEtcdLeases, readEtcdRange, readEtcdTxn } from "./etcd-reads.ts";
+import { etcdLacks } from "./etcd-requests.ts";
+import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } from "./etcd-status.ts";
+import { EtcdWatch } from "./etcd-watch.ts";
+import { onlyCommand, writeToEtcd } from "./etcd-writes.ts";
+
+/** An etcd does not tell its limits. It refuses by itself what is beyond them. */
+const LIMITS: MemberLimits = {
+  messageBytesMax: 2 * COMMAND_BYTES_MAX,
+  requestBytesMax: COMMAND_BYTES_MAX,
+  txnOpsMax: TXN_OPS_CEILING,
+  answerBytesMax: ANSWER_MESSAGE_BYTES_MAX,
+  keptTtlMsMin: 300,
+};
+
+/** Resolves when the member has told its status. Rejects with an RpcError, or with UNAUTHENTICATED. */
+export async function openEtcdLink(
+  { members, ...parts }: Omit<EtcdConnection, "revision"> & { readonly members: EtcdMembers },
+  { seenRevision, timeoutMs }: DialOptions,
+): Promise<MemberLink> {
+  const etcd = new EtcdCalls({ ...parts, revision: 0 }, timeoutMs);
+  const first = await readEtcdStatus(etcd, members);
+  if (etcd.connection.revision < seenRevision) {
+    await etcd.catchUp();
+    await etcd.revision();
+  }
+  return new EtcdLink(etcd.connection, members, first);
+}
+
+class EtcdLink implements MemberLink {
+  readonly protocol = "etcd";
+  readonly limits = LIMITS;
+  readonly progressRefusal: EngineError | undefined;
+  status: NodeStatus;
+  readonly #connection: EtcdConnection;
+  readonly #members: EtcdMembers;
+  readonly #output = new LinkOutput(() => this.#release());
+  readonly #calls = new Map<CallId, EtcdCalls>();
+  readonly #watches = new Map<CallId, EtcdWatch>();
+  /**
+   * An etcd keeps no order between calls. But a write may count on a watch or a lease that its
+   * caller has just asked for. So it waits until etcd has answered those.
+   */
+  #earlier: Promise<unknown> = Promise.resolve();
+  readonly #onAnswered = new Map<CallId, () => void>();
+  #isPinging = false;
+
+  constructor(connection: EtcdConnection, members: EtcdMembers, { status, version }: EtcdStatus) {
+    this.#connection = connection;
+    this.#members = members;
+    this.status = status;
+    this.progressRefusal = progressRefusalOf(version);
+    connection.channel.onLost = () => this.#output.end(noEndpoint("the connection is lost"));
+  }
+
+  get revision(): number {
+    return this.#connection.revision;
+  }
+
+  get heard(): number {
+    return this.#connection.channel.heard;
+  }
+
+  listen(listener: LinkListener): void {
+    this.#output.listen(listener);
+  }
+
+  send(call: ToNode): void {
+    if (this.#output.isEnded) return;
+    if (call.kind === "watch") this.#watch(call).catch(this.#lose);
+    else if (call.kind === "watchCredit") this.#watches.get(call.watches[0]!)?.credit(call.bytes[0]!);
+    else if (call.kind === "watchProgress") this.#watches.get(call.watch)?.requestProgress();
+    else if (call.kind === "cancel") this.#forget(call.call);
+    else if ("call" in call && "timeoutMs" in call) this.#call(call).catch(this.#lose);
+  }
+
+  ping(): void {
+    if (this.#isPinging) return;
+    this.#isPinging = true;
+    this.#readStatus(new EtcdCalls(this.#connection, Number.POSITIVE_INFINITY))
+      .catch((error: unknown) => {
+        // Each call tells its own caller that the credentials are refused.
+        if (!EngineError.is(error, "UNAUTHENTICATED")) this.#lose(error);
+      })
+      .finally(() => (this.#isPinging = false));
+  }
+
+  close(): void {
+    this.#output.end();
+  }
+
+  readonly #lose = (error: unknown): void => this.#output.end(noEndpoint(`the connection is lost: ${messageOf(error)}`, error));
+
+  #release(): void {
+    for (const id of [...this.#calls.keys(), ...this.#watches.keys()]) this.#forget(id);
+    this.#connection.channel.close();
+  }
+
+  #forget(id: CallId): void {
+    this.#calls.get(id)?.cancel();
+    this.#calls.delete(id);
+    this.#watches.get(id)?.close();
+    this.#watches.delete(id);
+    this.#letWritesPass(id);
+  }
+
+  #holdWritesFor(id: CallId): void {
+    const answered = new Promise<void>((resolve) => void this.#onAnswered.set(id, resolve));
+    this.#earlier = this.#earlier.then(() => answered);
+  }
+
+  #letWritesPass(id: CallId): void {
+    this.#onAnswered.get(id)?.();
+    this.#onAnswered.delete(id);
+  }
+
+  async #readStatus(etcd: EtcdCalls): Promise<void> {
+    this.status = (await readEtcdStatus(etcd, this.#members)).status;
+    this.#output.answer({ kind: "status", status: this.status });
+  }
+
+  async #watch(order: Call<"watch">): Promise<void> {
+    const { call } = order;
+    const answer = (message: FromNode): void => {
+      this.#letWritesPass(call);
+      this.#output.answer(message);
+    };
+    const watch = new EtcdWatch(order, { connection: this.#connection, canAskProgress: this.progressRefusal === undefined, answer });
+    this.#watches.set(call, watch);
+    if (order.fromRevision === undefined) this.#holdWritesFor(call);
+    try {
+      await watch.run();
+    } catch (error) {
+      if (!this.#watches.has(call)) return;
+      const failure = await etcdFailure(error, watch.etcd, { access: "read", timeoutMs: 0 });
+      // After any other error the watch goes on over the next link.
+      if (!["PERMISSION_DENIED", "UNAUTHENTICATED", "INVALID_ARGUMENT", "OVERLOADED"].includes(failure.code)) throw error;
+      answer({ kind: "failed", call, error: toWire(failure) });
+    }
+    this.#forget(call);
+  }
+
+  async #call(call: AnsweredCall): Promise<void> {
+    const etcd = new EtcdCalls(this.#connection, call.timeoutMs);
+    this.#calls.set(call.call, etcd);
+    let answer: FromNode | undefined;
+    while (answer === undefined) {
+      try {
+        answer = await this.#translate(etcd, call);
+      } catch (error) {
+        if (isEtcdGone(error) || this.#output.isEnded) throw error;
+        const failed = describe(call);
+        const isHarmless = failed.access === "read" || (call.kind === "write" && call.isUrgent === true);
+        if (isEtcdBusy(error)) this.ping();
+        if (isEtcdBusy(error) && isHarmless) await etcd.pause();
+        else answer = { kind: "failed", call: call.call, error: toWire(await etcdFailure(error, etcd, failed)) };
+      }
+    }
+    this.#forget(call.call);
+    this.#output.answer(answer);
+  }
+
+  async #translate(etcd: EtcdCalls, call: AnsweredCall): Promise<FromNode> {
+    switch (call.kind) {
+      case "write":
+        return this.#write(etcd, call);
+      case "read":
+        return readEtcdKeys(etcd, call);
+      case "range":
+        return readEtcdRange(etcd, call);
+      case "readTxn":
+        return readEtcdTxn(etcd, call);
+      case "lease":
+        return readEtcdLease(etcd, call);
+      case "leases":
+        return readEtcdLeases(etcd, call);
+      case "members":
+        await etcd.catchUp();
+        await this.#readStatus(etcd);
+        return { kind: "members", call: call.call, members: this.status.members };
+      case "moveLeader":
+        if (call.to === undefined) throw etcdLacks("cluster.moveLeader without a member", "name the next leader");
+        await etcd.ask("Maintenance", "MoveLeader", { targetID: call.to });
+        this.ping();
+        return { kind: "moved", call: call.call };
+      case "changeMember":
+        await changeEtcdMember(etcd, call.change);
+        await this.#readStatus(etcd).catch(() => {}); // The change is made, even if it has removed this member.
+        return { kind: "memberChanged", call: call.call };
+      default:
+        throw etcdLacks(`maintenance.${call.kind === "inspect" ? "status" : call.kind}`, "what etcdctl gives has another form and meaning");
+    }
+  }
+
+  async #write(etcd: EtcdCalls, { call, record, isUrgent }: Call<"write">): Promise<FromNode> {
+    const command = onlyCommand(record);
+    if (command.op === OP_LEASE_GRANT) this.#holdWritesFor(call);
+    else if (isUrgent !== true) await this.#earlier;
+    return { kind: "written", call, results: await writeToEtcd(etcd, command) };
+  }
+}
+
+function describe(call: AnsweredCall): FailedEtcdCall {
+  const { kind, timeoutMs } = call;
+  if (kind === "write") return { access: "write", timeoutMs, lease: onlyCommand(call.record).lease };
+  return { access: kind === "moveLeader" || kind === "changeMember" ? "admin" : "read", timeoutMs };
+}
+
+/** Before 3.4.31 and 3.5.13, etcd could tell progress ahead of events that it had not sent yet. */
+function progressRefusalOf(version: string | undefined): EngineError | undefined {
+  const [major = 3, minor = 6, patch = 0] = version?.split(".").map((part) => Number.parseInt(part, 10)) ?? [];
+  if (major > 3 || minor > 5 || (minor === 5 && patch >= 13) || (minor === 4 && patch >= 31)) return undefined;
+  return etcdLacks("watch.requestProgress", `the answer of version ${version} cannot be trusted; update it to 3.4.31 or 3.5.13`);
+}

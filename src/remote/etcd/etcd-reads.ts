@@ -1,0 +1,83 @@
+/** Reads keys, ranges and leases from etcd, and packs the answers. */
+import type { ProtoMessage } from "../../api/schema/messages.ts";
+import type { Freshness } from "../../client/calls/calls.ts";
+import { ByteWriter, compareBytes } from "../../core/bytes.ts";
+import { readTxn } from "../../core/kv/commands/txn-codec.ts";
+import { TXN_OPS_MAX, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
+import { ANSWER_ABSENT, ANSWER_FOUND, ReadReader } from "../../core/kv/reads/point-reads.ts";
+import { leaseHigh, leaseLow } from "../../core/kv/table/lease-id.ts";
+import type { FromNode } from "../../node/context/boundary.ts";
+import type { Call } from "../../node/context/call-table.ts";
+import type { EtcdCalls } from "./etcd-calls.ts";
+import { etcdRange, etcdTxn } from "./etcd-requests.ts";
+import { packEtcdTxn, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
+
+/** An etcd bounds a page by its keys and not by its bytes. */
+export const ETCD_PAGE_KEYS = 500;
+
+/**
+ * Waits until the member has `minRevision`. Resolves with true if it may answer without its leader.
+ * For "lease" and for a bound on staleness it may not: a linearizable read keeps both promises.
+ */
+async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, stalenessMsMax }: Freshness): Promise<boolean> {
+  while (etcd.connection.revision < minRevision && (await etcd.revision()) < minRevision) await etcd.pause();
+  return consistency === "eventual" && stalenessMsMax === undefined;
+}
+
+export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise<FromNode> {
+  const serializable = await mayReadLocally(etcd, call);
+  const keys = new ReadReader(call.reads);
+  const answers = new ByteWriter();
+  let { revision } = call;
+  answers.f64(0);
+  // The first request fixes the revision for the others.
+  for (let left = call.count; left > 0; left -= TXN_OPS_MAX) {
+    const ranges = Array.from({ length: Math.min(left, TXN_OPS_MAX) }, () => ({ key: keys.next(), revision, serializable }));
+    let found: readonly ProtoMessage<"etcdserverpb.RangeResponse">[];
+    if (left === 1) found = [await etcd.ask("KV", "Range", ranges[0]!)];
+    else {
+      const { responses } = await etcd.ask("KV", "Txn", { success: ranges.map((range) => ({ request_range: range })) });
+      found = responses.map((response) => response.response_range!);
+    }
+    revision ||= revisionOfResponse(found[0]!);
+    for (const { kvs } of found) {
+      answers.u8(kvs.length === 0 ? ANSWER_ABSENT : ANSWER_FOUND);
+      writeEtcdKvs(answers, kvs);
+    }
+  }
+  answers.setF64(0, revision);
+  return { kind: "read", call: call.call, answers: answers.take() };
+}
+
+export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promise<FromNode> {
+  const { request, bytesMax } = call;
+  const limit = bytesMax === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
+  const response = await etcd.ask("KV", "Range", { ...etcdRange(request), limit, serializable: await mayReadLocally(etcd, call) });
+  const { kvs, count, more } = response;
+  const revision = request.revision ?? revisionOfResponse(response);
+  return { kind: "range", call: call.call, kvs: writeEtcdKvs(new ByteWriter(), kvs).take(), returned: kvs.length, count, more, revision };
+}
+
+export async function readEtcdTxn(etcd: EtcdCalls, call: Call<"readTxn">): Promise<FromNode> {
+  const txn = readTxn(call.txn) as TxnCommand;
+  // An etcd answers a transaction that has only comparisons without asking its leader.
+  if (txn.success.length + txn.failure.length === 0) await etcd.catchUp();
+  return { kind: "written", call: call.call, results: packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(txn))) };
+}
+
+export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsKeys }: Call<"lease">): Promise<FromNode> {
+  const { TTL, grantedTTL, keys } = await etcd.ask("Lease", "LeaseTimeToLive", { ID: lease, keys: wantsKeys });
+  if (TTL < 0) return { kind: "lease", call, found: undefined };
+  const packed = new ByteWriter();
+  for (const key of keys.toSorted(compareBytes)) {
+    packed.u32(key.length);
+    packed.raw(key);
+  }
+  return { kind: "lease", call, found: { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length } };
+}
+
+export async function readEtcdLeases(etcd: EtcdCalls, { call }: Call<"leases">): Promise<FromNode> {
+  await etcd.catchUp();
+  const ids = (await etcd.ask("Lease", "LeaseLeases", {})).leases.map(({ ID }) => ID);
+  return { kind: "leases", call, count: ids.length, idHigh: Uint32Array.from(ids, leaseHigh), idLow: Uint32Array.from(ids, leaseLow) };
+}

@@ -1,0 +1,90 @@
+/** Turns the engine's ranges and transactions into etcd's requests. What etcd lacks throws UNSUPPORTED. */
+import { NO_ID, type MessageInit } from "../../api/schema/messages.ts";
+import { compareBytes, equalBytes, keyAfter, type KeyInterval } from "../../core/bytes.ts";
+import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
+import { isOneKey, type TxnCommand, type TxnCommandOp, type TxnCompare, type TxnPut } from "../../core/kv/commands/txn-command.ts";
+import { EngineError } from "../../errors.ts";
+
+/** As a key it is the first one, and as the end of a range it means "no end". */
+const ZERO = Uint8Array.of(0);
+const NO_KEYS = { key: Uint8Array.of(1), range_end: Uint8Array.of(1) };
+/** The place in each list is etcd's number. */
+const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"];
+const RESULTS = ["equal", "greater", "less", "not"];
+const SORTS = ["key", "version", "createRevision", "modRevision", "value"];
+const ORDERS = ["none", "ascending", "descending"];
+
+/** `feature` names what the caller has asked for, and `advice` what to do instead. */
+export function etcdLacks(feature: string, advice: string): EngineError {
+  return new EngineError("UNSUPPORTED", `etcd cannot do ${feature}: ${advice}`, { feature, server: "etcd" });
+}
+
+export function etcdKeys(where: Uint8Array | KeyInterval): { readonly key: Uint8Array; readonly range_end?: Uint8Array } {
+  if (isOneKey(where)) return { key: where };
+  const key = where.start.length === 0 ? ZERO : where.start;
+  if (where.end === undefined) return { key, range_end: ZERO };
+  // To etcd, an empty end or the byte 0 would mean one key or all keys.
+  if (compareBytes(key, where.end) >= 0) return NO_KEYS;
+  return equalBytes(keyAfter(key), where.end) ? { key } : { key, range_end: where.end };
+}
+
+export function etcdRange(request: RangeRequest): MessageInit<"etcdserverpb.RangeRequest"> {
+  const { sortBy, order } = request;
+  // To etcd, 0 means that there is no bound. No key has revision 1 either.
+  const upper = (bound: number | undefined): number | undefined => (bound === 0 ? 1 : bound);
+  return {
+    ...etcdKeys(request.interval),
+    limit: request.limit,
+    revision: request.revision,
+    // With any order, etcd reads the whole range for each page.
+    sort_order: ORDERS.indexOf(sortBy === "key" && order === "ascending" ? "none" : order),
+    sort_target: SORTS.indexOf(sortBy),
+    keys_only: request.keysOnly,
+    count_only: request.countOnly,
+    min_mod_revision: request.minModRevision,
+    max_mod_revision: upper(request.maxModRevision),
+    min_create_revision: request.minCreateRevision,
+    max_create_revision: upper(request.maxCreateRevision),
+  };
+}
+
+export function etcdPut({ key, value, lease, ttlMs, prevKv, ignoreValue, ignoreLease }: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
+  if (ttlMs !== undefined) throw etcdLacks("ttlMs of a key", "make a lease, and put the key with it");
+  return { key, value, lease, prev_kv: prevKv, ignore_value: ignoreValue, ignore_lease: ignoreLease };
+}
+
+export function etcdTxn({ compare, success, failure }: TxnCommand): MessageInit<"etcdserverpb.TxnRequest"> {
+  return { compare: compare.map(etcdCompare), success: success.map(etcdOp), failure: failure.map(etcdOp) };
+}
+
+export function noIncrement(): EngineError {
+  return etcdLacks("increment", "use update()");
+}
+
+function etcdOp(op: TxnCommandOp): MessageInit<"etcdserverpb.RequestOp"> {
+  switch (op.kind) {
+    case "get":
+      return { request_range: { key: op.key } };
+    case "range":
+      return { request_range: etcdRange(op.request) };
+    case "put":
+      return { request_put: etcdPut(op) };
+    case "delete":
+      return { request_delete_range: { ...etcdKeys(op.where), prev_kv: op.prevKv } };
+    case "txn":
+      return { request_txn: etcdTxn(op.txn) };
+    case "increment":
+      throw noIncrement();
+  }
+}
+
+function etcdCompare({ where, target, result, number, value, lease }: TxnCompare): MessageInit<"etcdserverpb.Compare"> {
+  const operand = {
+    version: { version: number },
+    createRevision: { create_revision: number },
+    modRevision: { mod_revision: number },
+    value: { value },
+    lease: { lease: lease ?? NO_ID },
+  }[target];
+  return { ...etcdKeys(where), target: TARGETS.indexOf(target), result: RESULTS.indexOf(result), ...operand };
+}

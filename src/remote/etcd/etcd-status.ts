@@ -1,0 +1,86 @@
+/** Asks an etcd who it is, who its members are and who leads, and changes its members. */
+import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
+import type { ClusterChange } from "../../core/raft/membership.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { messageOf } from "../../errors.ts";
+import type { MembersState, NodeStatus } from "../../node/context/boundary.ts";
+import { unlessDenied, type EtcdCalls } from "./etcd-calls.ts";
+import { etcdLacks } from "./etcd-requests.ts";
+
+/** An etcd does not number its configurations. So a client counts the changes that it sees. */
+export class EtcdMembers {
+  #known = "";
+  #index = 0;
+
+  stateOf(list: readonly ProtoMessage<"etcdserverpb.Member">[], leader: string | undefined): MembersState {
+    const members = list.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
+      id: ID,
+      name,
+      peerAddress: peerURLs.map((url) => url.replace(/^https?:\/\//, "")).join(","),
+      clientAddresses: clientURLs,
+      role: isLearner ? ("learner" as const) : ("voter" as const),
+      incarnation: "",
+      promotable: false,
+    }));
+    const text = JSON.stringify(members);
+    if (text !== this.#known) this.#index++;
+    this.#known = text;
+    // Everything may be packed. The link says what etcd cannot do.
+    return { members, leader, index: this.#index, featureLevel: FEATURE_LEVEL };
+  }
+}
+
+export interface EtcdStatus {
+  readonly status: NodeStatus;
+  /** Is undefined if the user may not ask for it. */
+  readonly version: string | undefined;
+}
+
+/** Some versions tell their status only to root. For other users the leader is then unknown. */
+export async function readEtcdStatus(etcd: EtcdCalls, known: EtcdMembers): Promise<EtcdStatus> {
+  // This comes first, because the other two do not always say that a token has expired.
+  const { header } = await etcd.ask("KV", "Txn", {});
+  const [told, list] = await Promise.all([
+    etcd.ask("Maintenance", "Status", {}).catch(unlessDenied),
+    etcd.ask("Cluster", "MemberList", {}).catch(unlessDenied),
+  ]);
+  const { member_id: memberId, cluster_id: clusterId, raft_term: term } = header!;
+  const leader = told?.leader === NO_ID ? undefined : told?.leader;
+  const ready = told === undefined ? await hasLeader(etcd) : leader !== undefined;
+  const members = known.stateOf(list?.members ?? [], leader);
+  const status: NodeStatus = {
+    state: { kind: ready ? "ready" : "noQuorum" },
+    name: members.members.find(({ id }) => id === memberId)?.name ?? "",
+    role: leader === memberId ? "leader" : "follower",
+    memberId,
+    clusterId,
+    term,
+    leader,
+    ready,
+    members,
+    durable: true,
+    listening: undefined,
+    peerAddress: undefined,
+    fullMembers: [],
+    corruptMembers: [],
+    linkProblems: [],
+  };
+  return { status, version: told?.version };
+}
+
+async function hasLeader(etcd: EtcdCalls): Promise<boolean> {
+  try {
+    await etcd.ask("KV", "Txn", {}, ["hasleader", "true"]);
+    return true;
+  } catch (error) {
+    if (messageOf(error).endsWith("no leader")) return false;
+    throw error;
+  }
+}
+
+/** The other changes are missing in etcd, or mean something else there. */
+export async function changeEtcdMember(etcd: EtcdCalls, change: ClusterChange): Promise<void> {
+  if (change.what === "remove") await etcd.ask("Cluster", "MemberRemove", { ID: change.id });
+  else if (change.what === "promote") await etcd.ask("Cluster", "MemberPromote", { ID: change.id });
+  else throw etcdLacks(`cluster.${change.what === "update" ? "updateAddress" : change.what}`, "change its members with etcdctl");
+}

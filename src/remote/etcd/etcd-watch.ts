@@ -1,0 +1,209 @@
+/**
+ * One watch on an etcd. It has a stream of its own, because etcd tells progress only for a whole
+ * stream. A reader without credit leaves its stream unread, so that etcd holds the events back.
+ */
+import { WATCHED_CREDIT_BYTES, watchedOf } from "../../api/remote/protocol.ts";
+import type { MessageInit, ProtoMessage } from "../../api/schema/messages.ts";
+import { ByteWriter, keyAfter } from "../../core/bytes.ts";
+import { messageOf } from "../../errors.ts";
+import type { Timer } from "../../host/clock.ts";
+import type { FromNode, Watched } from "../../node/context/boundary.ts";
+import type { Call } from "../../node/context/call-table.ts";
+import type { ClientCall } from "../../rpc/grpc/client-call.ts";
+import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
+import { isEtcdBusy } from "./etcd-failures.ts";
+import { ETCD_PAGE_KEYS } from "./etcd-reads.ts";
+import { etcdKeys } from "./etcd-requests.ts";
+import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
+
+type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
+
+/** The numbers of etcd's filters, which name what is left out. */
+const FILTERS = { puts: [1], deletes: [0] };
+/** A revision is passed on in parts of this size, as a node does it. */
+const PART_EVENTS = 8_192;
+const PART_BYTES: number = 2 << 20;
+
+export interface EtcdWatchOptions {
+  readonly connection: EtcdConnection;
+  /** False for versions whose answer to a request for progress can overtake events. */
+  readonly canAskProgress: boolean;
+  answer(message: FromNode): void;
+}
+
+export class EtcdWatch {
+  readonly etcd: EtcdCalls;
+  readonly #order: Call<"watch">;
+  readonly #options: EtcdWatchOptions;
+  /** Is defined while etcd has the watch. */
+  #stream: ClientCall<MessageInit<"etcdserverpb.WatchRequest">, Response> | undefined;
+  /** All events up to this revision were passed on. It is undefined until the watch is registered. */
+  #told: number | undefined;
+  /** The events of one revision that were not passed on yet. */
+  #events: ProtoMessage<"mvccpb.Event">[] = [];
+  #eventBytes = 0;
+  #creditBytes: number;
+  #onCredit: (() => void) | undefined;
+  /** The revision up to which progress is wanted. */
+  #wanted: number | undefined;
+  #isAsking = false;
+  #timer: Timer | undefined;
+  #isClosed = false;
+
+  constructor(order: Call<"watch">, options: EtcdWatchOptions) {
+    this.etcd = new EtcdCalls(options.connection, Number.POSITIVE_INFINITY);
+    this.#order = order;
+    this.#options = options;
+    this.#creditBytes = order.creditBytes;
+  }
+
+  /** Runs until the watch ends. Rejects with etcd's error, and may reject after close(). */
+  async run(): Promise<void> {
+    if (this.#order.initial) await this.#reset("initial");
+    for (;;) {
+      const compactRevision = await this.#follow();
+      if (this.#order.onGap === "throw") return this.#tell({ what: "ended", compactRevision });
+      await this.#reset("compacted");
+    }
+  }
+
+  credit(bytes: number): void {
+    this.#creditBytes += bytes;
+    if (this.#creditBytes > 0) this.#onCredit?.();
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.etcd.cancel();
+    this.#stream?.cancel();
+    this.#timer?.cancel();
+    this.credit(Number.POSITIVE_INFINITY);
+  }
+
+  async #credited(): Promise<void> {
+    if (this.#creditBytes <= 0) await new Promise<void>((resolve) => (this.#onCredit = resolve));
+  }
+
+  #register(revision: number): void {
+    if (this.#told !== undefined) return;
+    this.#told = revision;
+    this.#options.answer({ kind: "watching", call: this.#order.call, revision });
+    this.#armProgress();
+  }
+
+  #tell(fields: Parameters<typeof watchedOf>[1]): void {
+    const watched = watchedOf(this.#order.call, fields);
+    if (!watched.more) this.#told = Math.max(this.#told ?? 0, watched.revision);
+    this.#creditBytes -= WATCHED_CREDIT_BYTES + watched.bytes.length;
+    this.#options.answer(watched);
+    this.#armProgress();
+  }
+
+  /** Passes on all key-values as of one revision. It begins again if that is compacted meanwhile. */
+  async #reset(reason: Watched["reason"]): Promise<void> {
+    const { interval } = this.#order;
+    let rest = { start: interval.start, revision: 0 };
+    for (;;) {
+      try {
+        const keys = etcdKeys({ start: rest.start, end: interval.end });
+        const page = await this.etcd.ask("KV", "Range", { ...keys, revision: rest.revision, limit: ETCD_PAGE_KEYS });
+        const { kvs, more } = page;
+        const revision = rest.revision || revisionOfResponse(page);
+        this.#register(revision);
+        this.#tell({ what: "reset", reason, revision, bytes: writeEtcdKvs(new ByteWriter(), kvs).take(), count: kvs.length, more });
+        if (!more) return;
+        rest = { start: keyAfter(kvs.at(-1)!.key), revision };
+        await this.#credited();
+      } catch (error) {
+        if (messageOf(error).endsWith("has been compacted")) rest = { start: interval.start, revision: 0 };
+        else if (!isEtcdBusy(error) || this.#isClosed) throw error;
+        await this.etcd.pause();
+      }
+    }
+  }
+
+  /** Passes events on. Resolves with the revision at which history begins if it has a gap. */
+  async #follow(): Promise<number> {
+    const { interval, only, prevKv } = this.#order;
+    const from = this.#told === undefined ? this.#order.fromRevision : this.#told + 1;
+    // This renews a token that has expired. Older versions would say that the user lacks the right.
+    if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
+    const stream = this.etcd.open("Watch", "Watch");
+    const wanted = { ...etcdKeys(interval), start_revision: from, prev_kv: prevKv, filters: only && FILTERS[only] };
+    stream.send({ create_request: { ...wanted, fragment: true, progress_notify: true } });
+    for await (const response of stream) {
+      if (this.#isClosed) break;
+      this.#stream = response.canceled ? undefined : stream;
+      if (response.compact_revision > 0) return response.compact_revision;
+      if (response.canceled) throw cancellation(response.cancel_reason);
+      const { connection } = this.etcd;
+      connection.revision = Math.max(connection.revision, revisionOfResponse(response));
+      if (response.created) this.#register(from === undefined ? revisionOfResponse(response) : from - 1);
+      else if (response.events.length > 0) this.#onEvents(response);
+      else this.#onProgress(revisionOfResponse(response));
+      await this.#credited();
+    }
+    throw new RpcError(GrpcStatus.UNAVAILABLE, "the server has ended a watch");
+  }
+
+  #onEvents({ events, fragment }: Response): void {
+    for (const event of events) {
+      const { key, value, mod_revision: revision } = event.kv!;
+      const bytes = key.length + value.length + (event.prev_kv?.value.length ?? 0);
+      const isSame = this.#events[0]?.kv!.mod_revision === revision;
+      if (!isSame || this.#events.length === PART_EVENTS || this.#eventBytes + bytes > PART_BYTES) this.#passEvents(isSame);
+      this.#events.push(event);
+      this.#eventBytes += bytes;
+    }
+    if (!fragment) this.#passEvents(false);
+  }
+
+  #passEvents(more: boolean): void {
+    const events = this.#events;
+    if (events.length === 0) return;
+    this.#events = [];
+    this.#eventBytes = 0;
+    this.#tell({ what: "events", revision: events[0]!.kv!.mod_revision, bytes: packEtcdEvents(events), count: events.length, more });
+  }
+
+  #armProgress(): void {
+    const { progressMs } = this.#order;
+    this.#timer?.cancel();
+    if (progressMs > 0 && !this.#isClosed) this.#timer = this.etcd.connection.clock.setTimer(progressMs, () => this.requestProgress());
+  }
+
+  requestProgress(): void {
+    this.#wanted = this.etcd.connection.revision;
+    if (!this.#isAsking) this.#askProgress().catch(() => {}); // It only waits.
+  }
+
+  /** An etcd ignores the request while the watch is behind or ahead of it. So it is asked until it answers. */
+  async #askProgress(): Promise<void> {
+    this.#isAsking = true;
+    do {
+      await this.#credited();
+      if (this.#stream !== undefined && this.#events.length === 0 && this.#wanted !== undefined) {
+        if (this.#told! >= this.#wanted || !this.#options.canAskProgress) this.#answerProgress();
+        else this.#stream.send({ progress_request: {} });
+      }
+      if (this.#wanted !== undefined) await this.etcd.pause();
+    } while (this.#wanted !== undefined && !this.#isClosed);
+    this.#isAsking = false;
+  }
+
+  #onProgress(revision: number): void {
+    this.#told = Math.max(this.#told!, revision);
+    if (this.#wanted === undefined || this.#told >= this.#wanted) this.#answerProgress();
+  }
+
+  #answerProgress(): void {
+    this.#wanted = undefined;
+    this.#tell({ what: "progress", revision: this.#told! });
+  }
+}
+
+/** Returns the error of a watch that etcd has cancelled. Another link cures all but two reasons. */
+function cancellation(reason: string): RpcError {
+  return new RpcError(/permission denied|range is empty/.test(reason) ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE, reason);
+}

@@ -1,0 +1,117 @@
+/** Sends one command to etcd, and packs its result. No request is ever repeated here. */
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import * as command from "../../core/kv/commands/command.ts";
+import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/commands/lease-commands.ts";
+import { readTxn } from "../../core/kv/commands/txn-codec.ts";
+import type { TxnCommand, TxnCompare, TxnPut } from "../../core/kv/commands/txn-command.ts";
+import { ResultWriter } from "../../core/kv/results/result.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import type { EtcdCalls } from "./etcd-calls.ts";
+import { etcdKeys, etcdLacks, etcdPut, etcdTxn, noIncrement } from "./etcd-requests.ts";
+import { packEtcdTxn, revisionOfResponse, unpackedKvOf, type Headed } from "./etcd-results.ts";
+
+/** Returns the command of a batch. A client of etcd makes a batch for each. */
+export function onlyCommand(record: Uint8Array): command.CommandReader {
+  const reader = new command.CommandReader();
+  reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
+  reader.next();
+  return reader;
+}
+
+export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+  switch (reader.op) {
+    case command.OP_PUT:
+      return put(etcd, reader);
+    case command.OP_DELETE_KEY:
+    case command.OP_DELETE_RANGE:
+      return deleteKeys(etcd, reader);
+    case command.OP_COMPARE_AND_SWAP:
+      return packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(swapOf(reader))));
+    case command.OP_TXN:
+      return packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(readTxn(reader.value()) as TxnCommand)));
+    case command.OP_COMPACT:
+      return done(reader, await etcd.ask("KV", "Compact", { revision: reader.number(0) }));
+    case command.OP_LEASE_GRANT:
+      return done(reader, await grant(etcd, reader));
+    case command.OP_LEASE_REVOKE:
+      return done(reader, await etcd.ask("Lease", "LeaseRevoke", { ID: reader.lease }));
+    case command.OP_LEASE_RENEW:
+      return etcd.connection.channel.authorized(() => renew(etcd, reader.value()));
+    default:
+      throw noIncrement();
+  }
+}
+
+function has({ flags }: command.CommandReader, flag: number): boolean {
+  return (flags & flag) !== 0;
+}
+
+function done({ op }: command.CommandReader, response: Headed): Uint8Array {
+  const results = new ResultWriter();
+  results.done(op, revisionOfResponse(response));
+  return results.take();
+}
+
+function putOf(reader: command.CommandReader): TxnPut {
+  return {
+    kind: "put",
+    key: reader.key(),
+    value: reader.value(),
+    lease: reader.lease,
+    ttlMs: has(reader, command.FLAG_TTL) ? reader.ttlMs : undefined,
+    prevKv: has(reader, command.FLAG_PREV_KV),
+    ignoreValue: has(reader, command.FLAG_IGNORE_VALUE),
+    ignoreLease: has(reader, command.FLAG_IGNORE_LEASE),
+  };
+}
+
+function swapOf(reader: command.CommandReader): TxnCommand {
+  const target = has(reader, command.FLAG_EXPECTED) ? "value" : "version";
+  const compare: TxnCompare = { where: reader.key(), target, result: "equal", number: 0, value: reader.expected(), lease: undefined };
+  return { compare: [compare], success: [putOf(reader)], failure: [] };
+}
+
+async function put(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+  const response = await etcd.ask("KV", "Put", etcdPut(putOf(reader)));
+  const results = new ResultWriter();
+  results.putUnpacked(revisionOfResponse(response), response.prev_kv && unpackedKvOf(response.prev_kv));
+  return results.take();
+}
+
+async function deleteKeys(etcd: EtcdCalls, reader: command.CommandReader): Promise<Uint8Array> {
+  const end = has(reader, command.FLAG_NO_END) ? undefined : reader.value();
+  const keys = etcdKeys(reader.op === command.OP_DELETE_KEY ? reader.key() : { start: reader.key(), end });
+  const response = await etcd.ask("KV", "DeleteRange", { ...keys, prev_kv: has(reader, command.FLAG_PREV_KV) });
+  const results = new ResultWriter();
+  results.beginDelete(reader.op);
+  for (const kv of response.prev_kvs) results.addUnpacked(unpackedKvOf(kv));
+  results.endDelete(revisionOfResponse(response), response.deleted);
+  return results.take();
+}
+
+async function grant(etcd: EtcdCalls, { lease, ttlMs }: command.CommandReader): Promise<Headed> {
+  if (ttlMs % 1_000 !== 0) throw etcdLacks("ttlMs of a lease", `it counts whole seconds, not ${ttlMs} ms`);
+  const response = await etcd.ask("Lease", "LeaseGrant", { ID: lease, TTL: ttlMs / 1_000 });
+  if (response.TTL * 1_000 === ttlMs) return response;
+  // An etcd makes a short lease longer. Its keys would then stay longer than the caller has allowed.
+  await etcd.ask("Lease", "LeaseRevoke", { ID: lease });
+  throw etcdLacks("ttlMs of a lease", `its shortest lease has ${response.TTL * 1_000} ms, not ${ttlMs}`);
+}
+
+/** Each renewal has a stream of its own, because a stream keeps the token with which it began. */
+async function renew(etcd: EtcdCalls, ids: Uint8Array): Promise<Uint8Array> {
+  const stream = etcd.open("Lease", "LeaseKeepAlive");
+  let left = ids.length / LEASE_ID_BYTES;
+  for (let at = 0; at < left; at++) stream.send({ ID: leaseIdAt(ids, at) });
+  const results = new ResultWriter();
+  results.beginRenewal(left);
+  for await (const { TTL } of stream) {
+    results.addRenewed(Math.max(0, TTL) * 1_000);
+    if (--left === 0) stream.end();
+    if (left < 0) break;
+  }
+  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "the server has not answered each renewal once");
+  results.endRenewal(etcd.connection.revision);
+  return results.take();
+}

@@ -1,0 +1,139 @@
+/**
+ * One gRPC connection to one address, with the client's credentials on each call. It ends with its
+ * connection, because whoever answers at the address next may have other data.
+ */
+import { createSecureContext, type ConnectionOptions } from "node:tls";
+import { clientMethod } from "../../api/codec/client-methods.ts";
+import { readPem } from "../../client/certificates/certificate.ts";
+import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
+import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { parseEndpoint } from "../../rpc/grpc/address.ts";
+import type { RpcCallOptions } from "../../rpc/grpc/call-options.ts";
+import type { ClientCall } from "../../rpc/grpc/client-call.ts";
+import { RpcClient } from "../../rpc/grpc/client.ts";
+import type { Method } from "../../rpc/grpc/method.ts";
+import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
+import type { Credentials, LogIn } from "./credentials.ts";
+
+const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
+/** The size of the largest answer. */
+export const ANSWER_MESSAGE_BYTES_MAX: number = 128 << 20;
+/** The bound on all answers that are incomplete or unread. */
+const UNREAD_BYTES_MAX: number = 512 << 20;
+/** A call is made with at most this many tokens. Users and roles may change again after a login. */
+const TOKENS_MAX = 3;
+
+export class Channel {
+  /** Is called when the connection is lost. */
+  onLost: (() => void) | undefined;
+  readonly #rpc: RpcClient;
+  readonly #credentials: Credentials;
+  readonly #loginMs: number;
+  #renewing: Promise<void> | undefined;
+
+  /** Connects with the first call. Throws INVALID_ARGUMENT if the certificates cannot be read. */
+  constructor(address: string, { tls, connectTimeoutMs }: ConnectSettings, credentials: Credentials) {
+    this.#credentials = credentials;
+    this.#loginMs = connectTimeoutMs;
+    this.#rpc = new RpcClient({
+      endpoints: [address],
+      tls: parseEndpoint(address, false).isTls ? readClientTls(tls) : undefined,
+      connectTimeoutMs,
+      messageBytesMax: ANSWER_MESSAGE_BYTES_MAX,
+      memoryBytesMax: UNREAD_BYTES_MAX,
+      connectionMemoryBytesMax: UNREAD_BYTES_MAX,
+      // The link has pings of its own. An etcd hangs up on a client that sends many of HTTP/2's.
+      limits: { keepaliveTimeMs: 0, unreadBytesMax: UNREAD_BYTES_MAX },
+      onLost: () =>
+        queueMicrotask(() => {
+          this.onLost?.();
+          this.close();
+        }),
+    });
+  }
+
+  /** The bytes that have arrived. */
+  get heard(): number {
+    return this.#rpc.bytesRead;
+  }
+
+  get hasToken(): boolean {
+    return this.#credentials.token !== undefined;
+  }
+
+  /** Gets a new token. All calls that need one at the same time share one login. */
+  renewToken(): Promise<void> {
+    return (this.#renewing ??= this.#credentials.renew(this.#logIn).finally(() => (this.#renewing = undefined)));
+  }
+
+  readonly #logIn: LogIn = async ({ username: name, password }) => {
+    try {
+      return (await this.#rpc.unary(AUTHENTICATE, { name, password }, { timeoutMs: this.#loginMs })).token;
+    } catch (error) {
+      if (!RpcError.is(error)) throw error;
+      if (error.message.endsWith("authentication is not enabled")) return undefined;
+      throw error.message.includes("authentication failed") ? unauthenticated(error) : error;
+    }
+  };
+
+  /**
+   * Runs `call`, and again with a new token if the server refuses the token. That is safe for a
+   * write too, because the server says by this refusal that it has done nothing.
+   */
+  async authorized<T>(call: () => Promise<T>): Promise<T> {
+    for (let tokens = 1; ; tokens++) {
+      const { token } = this.#credentials;
+      try {
+        return await call();
+      } catch (error) {
+        if (!isTokenRefused(error)) throw error;
+        if (this.#credentials.token === token && tokens < TOKENS_MAX) await this.renewToken();
+        if (this.#credentials.token === token || tokens === TOKENS_MAX) throw unauthenticated(error);
+      }
+    }
+  }
+
+  unary<Request, Response>(method: Method<Request, Response, "unary">, request: Request, options?: RpcCallOptions): Promise<Response> {
+    return this.#rpc.unary(method, request, this.#withToken(options));
+  }
+
+  stream<Request, Response>(method: Method<Request, Response, "bidi">, options?: RpcCallOptions): ClientCall<Request, Response> {
+    return this.#rpc.stream(method, this.#withToken(options));
+  }
+
+  #withToken({ timeoutMs, headers = [], ...options }: RpcCallOptions = {}): RpcCallOptions {
+    const { token } = this.#credentials;
+    const limit = timeoutMs === undefined || timeoutMs > TIMER_MS_MAX ? {} : { timeoutMs };
+    return { ...options, ...limit, headers: token === undefined ? headers : [...headers, "token", token] };
+  }
+
+  close(): void {
+    this.#rpc.close().catch(() => {}); // It does not reject.
+  }
+}
+
+/** Reads the files. Throws INVALID_ARGUMENT. */
+export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
+  const [ca, cert, key] = (["ca", "cert", "key"] as const).map((part) =>
+    tls[part] === undefined ? undefined : readPem(tls[part], `tls.${part}`),
+  );
+  try {
+    return {
+      secureContext: createSecureContext({ ca, cert, key }),
+      ...(tls.serverName === undefined ? {} : { servername: tls.serverName }),
+    };
+  } catch (error) {
+    throw invalidArgument("tls", messageOf(error));
+  }
+}
+
+/** An etcd tells most of these refusals only by their texts. */
+function isTokenRefused(error: unknown): error is RpcError {
+  if (!RpcError.is(error)) return false;
+  return error.code === GrpcStatus.UNAUTHENTICATED || /invalid auth token|user name is empty|revision .* is old/.test(error.message);
+}
+
+function unauthenticated(cause: RpcError): EngineError {
+  return new EngineError("UNAUTHENTICATED", `the server refuses the credentials: ${cause.message}`, { reason: cause.message }, { cause });
+}

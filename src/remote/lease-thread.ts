@@ -1,0 +1,43 @@
+/** Starts the thread that renews the leases of a remote client (lease-worker.ts). */
+// oxlint-disable-next-line no-restricted-imports -- this file starts the thread
+import { Worker } from "node:worker_threads";
+import { checkThreadFile, leaseThreadFile } from "../thread-files.ts";
+import { VERSION } from "../version.ts";
+import type { Credentials } from "./grpc/credentials.ts";
+import type { LeaseWorkerEvent, LeaseWorkerOrder, LeaseWorkerStart } from "./lease-worker.ts";
+import type { ConnectSettings } from "./options.ts";
+import type { RenewalThread, RenewalThreadEvents } from "./renewals.ts";
+
+/** Throws INVALID_ARGUMENT if the thread's file is missing. */
+export function startLeaseThread(
+  { log, auth, ...settings }: ConnectSettings,
+  credentials: Credentials,
+  addresses: readonly string[],
+  events: RenewalThreadEvents,
+): RenewalThread {
+  const file = leaseThreadFile();
+  checkThreadFile(file, "thread");
+  // A function cannot be sent to a thread. So this thread calls it, and passes each token on.
+  const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
+  const start: LeaseWorkerStart = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
+  const worker = new Worker(file, { workerData: start, execArgv: [], env: {}, name: "d-engine leases" });
+  const post = (order: LeaseWorkerOrder): void => worker.postMessage(order, []);
+  let reason = "without a reason";
+  credentials.onToken = (token) => post({ token });
+  worker.on("message", (event: LeaseWorkerEvent) => {
+    if (event.kind === "connected") events.onConnected();
+    else if (event.kind === "lost") events.onLost(event.call);
+    else log({ ...event.record, fields: { ...event.record.fields, thread: "leases" } });
+  });
+  worker.on("error", (error) => (reason = String(error)));
+  const onExit = (): void => events.onGone(reason);
+  worker.on("exit", onExit).unref();
+  return {
+    post,
+    stop: () => {
+      credentials.onToken = undefined;
+      worker.off("exit", onExit).removeAllListeners("message");
+      worker.terminate().catch(() => {}); // Nobody waits for the thread any more.
+    },
+  };
+}

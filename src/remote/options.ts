@@ -1,0 +1,141 @@
+/** The options of connect(), their checks and their defaults. */
+import { checkChoice, checkNumber, checkOptions, checkTimeout, describeValue } from "../client/checks.ts";
+import type { Consistency } from "../client/kv.ts";
+import type { LogRecord } from "../client/options/engine-options.ts";
+import { invalidArgument, messageOf } from "../errors.ts";
+import { TIMER_MS_MAX } from "../host/clock.ts";
+import { parseEndpoint } from "../rpc/grpc/address.ts";
+
+/** The option `tls` of connect(). Files are read again for each new connection. */
+export interface ConnectTlsOptions {
+  /** The authority of the servers' certificates, as a path or PEM. Default: those that Node.js trusts. */
+  readonly ca?: string | Uint8Array | undefined;
+  /** The certificate that this client shows, and its key. Each is a path or PEM. */
+  readonly cert?: string | Uint8Array | undefined;
+  readonly key?: string | Uint8Array | undefined;
+  /** The name in the servers' certificates, if it is not the host of their address. */
+  readonly serverName?: string | undefined;
+}
+
+/**
+ * The option `auth` of connect(). A function for tokens is called again when half of the time of a
+ * JWT is over, every minute for any other token, and whenever a server refuses the token.
+ */
+export type ConnectAuthOptions =
+  | { readonly username: string; readonly password: string }
+  | { readonly token: string | (() => string | Promise<string>) };
+
+export interface ConnectOptions {
+  /**
+   * 1 to 64 addresses: "host:port", "http://host:port", "https://host:port" or "unix:PATH". One
+   * that answers is enough, because it tells the others. These always stay in use.
+   */
+  readonly endpoints: readonly string[];
+  /** Turns TLS on for addresses without a scheme. With TLS, no member is ever dialled without it. */
+  readonly tls?: ConnectTlsOptions | true | undefined;
+  readonly auth?: ConnectAuthOptions | undefined;
+  /** With "auto", the default, etcd's protocol is used only if the first server lacks d-engine's. */
+  readonly protocol?: "auto" | "etcd" | undefined;
+  /** The consistency of reads that do not say. The default is "linearizable". */
+  readonly consistency?: Consistency | undefined;
+  /** How long an endpoint may take to answer, and how long a hung one may hold up a call. Default: 2,000. */
+  readonly connectTimeoutMs?: number | undefined;
+  /** How long a call may take if it does not say. The default is 5,000. */
+  readonly timeoutMs?: number | undefined;
+  /** An idle connection is replaced if nothing arrives for this long, despite pings. Default: 5,000. */
+  readonly silenceMsMax?: number | undefined;
+  /** With "worker", the default, the first lease starts a thread for renewals. With "inline", none starts. */
+  readonly thread?: "worker" | "inline" | undefined;
+  /** Gets a record for each change of connection or leader. Without it, nothing is printed. */
+  readonly log?: ((record: LogRecord) => void) | undefined;
+}
+
+/** The options with their defaults. */
+export interface ConnectSettings {
+  /** Each has a scheme that says whether it uses TLS. */
+  readonly endpoints: readonly string[];
+  readonly tls: ConnectTlsOptions;
+  readonly auth: ConnectAuthOptions | undefined;
+  readonly protocol: "auto" | "etcd";
+  readonly consistency: Consistency;
+  readonly connectTimeoutMs: number;
+  readonly timeoutMs: number;
+  readonly silenceMsMax: number;
+  readonly thread: "worker" | "inline";
+  /** It never throws. */
+  readonly log: (record: LogRecord) => void;
+}
+
+const TIMES = ["connectTimeoutMs", "timeoutMs", "silenceMsMax"];
+const KNOWN: ReadonlySet<string> = new Set(["endpoints", "tls", "auth", "protocol", "consistency", ...TIMES, "thread", "log"]);
+const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName"]);
+const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
+const ENDPOINTS_MAX = 64;
+const TIME_BOUNDS = { min: 10, max: TIMER_MS_MAX };
+
+/** Throws INVALID_ARGUMENT. */
+export function resolveConnectOptions(given: ConnectOptions | string): ConnectSettings {
+  const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
+  checkOptions(options, KNOWN, "options");
+  const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
+  const { connectTimeoutMs = 2_000, timeoutMs = 5_000, silenceMsMax = 5_000 } = options;
+  if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX)
+    throw invalidArgument("endpoints", `it must be a list of 1 to ${ENDPOINTS_MAX} addresses, not ${describeValue(endpoints)}`);
+  checkChoice(protocol, "protocol", ["auto", "etcd"]);
+  checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
+  checkChoice(thread, "thread", ["worker", "inline"]);
+  checkNumber(connectTimeoutMs, "connectTimeoutMs", TIME_BOUNDS);
+  checkNumber(silenceMsMax, "silenceMsMax", TIME_BOUNDS);
+  checkTimeout(timeoutMs);
+  if (log !== undefined && typeof log !== "function") throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
+  return {
+    endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
+    tls: tls === undefined || tls === true ? {} : checkedTls(tls),
+    auth: auth === undefined ? undefined : checkedAuth(auth),
+    protocol,
+    consistency,
+    connectTimeoutMs,
+    timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
+    silenceMsMax,
+    thread,
+    // A logger that throws or rejects must not stop the client.
+    log: (record) => void (async () => log?.(record))().catch(() => {}),
+  };
+}
+
+function withScheme(endpoint: unknown, hasTls: boolean): string {
+  try {
+    if (typeof endpoint !== "string") throw new TypeError(`an endpoint is a text, not ${describeValue(endpoint)}`);
+    const { isTls, path, authority } = parseEndpoint(endpoint, hasTls);
+    if (hasTls && !isTls) throw new TypeError(`${endpoint} has no TLS, although the option tls is given`);
+    return path === undefined ? `${isTls ? "https" : "http"}://${authority}` : `${isTls ? "unixs" : "unix"}:${path}`;
+  } catch (error) {
+    throw invalidArgument("endpoints", messageOf(error));
+  }
+}
+
+function checkedTls(tls: ConnectTlsOptions): ConnectTlsOptions {
+  checkOptions(tls, KNOWN_TLS, "tls");
+  const { ca, cert, key, serverName } = tls;
+  if ((cert === undefined) !== (key === undefined)) throw invalidArgument("tls", "cert and key must be given together");
+  if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
+    throw invalidArgument("tls.serverName", `it must be a host name, not ${describeValue(serverName)}`);
+  return { ca, cert, key, serverName };
+}
+
+/** The error never shows what was given, because that is secret. */
+function checkedAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
+  if (typeof auth === "object" && auth !== null) {
+    checkOptions(auth, KNOWN_AUTH, "auth");
+    const { username, password, token } = auth as Readonly<Record<string, unknown>>;
+    if (token === undefined && typeof username === "string" && typeof password === "string") return { username, password };
+    const isAlone = username === undefined && password === undefined;
+    if (isAlone && (isToken(token) || typeof token === "function")) return { token: token as string | (() => string) };
+  }
+  throw invalidArgument("auth", "it must be { username, password }, or { token } with printable ASCII or a function that returns it");
+}
+
+/** Tells whether a value can stand in the header of a request. */
+export function isToken(token: unknown): token is string {
+  return typeof token === "string" && /^[!-~]{1,12000}$/.test(token);
+}

@@ -1,0 +1,199 @@
+/**
+ * Puts a remote client together. It is the embedded engine's own client, whose port leads to a
+ * router instead of a node. So both check, pack, batch and unpack their calls with the same code.
+ */
+import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
+import { failure } from "../client/caller-stack.ts";
+import { BATCH_BYTES_MAX } from "../client/calls/calls.ts";
+import type { Client, Primitives } from "../client/client.ts";
+import { internalsOf } from "../client/opening/engine-internals.ts";
+import { LocalEngine } from "../client/opening/local-engine.ts";
+import type { EngineSettings } from "../client/options/engine-options.ts";
+import { addRecipes } from "../client/recipes/recipes.ts";
+import type { EngineError } from "../errors.ts";
+import type { Clock, Timer } from "../host/clock.ts";
+import type { Random } from "../host/random.ts";
+import type { FromNode, NodePort, ToNode } from "../node/context/boundary.ts";
+import type { ConnectSettings } from "./options.ts";
+import { REQUEST_HEAD_BYTES } from "./own-link.ts";
+import { Renewals, type RenewalThread, type RenewalThreadEvents } from "./renewals.ts";
+import { Addresses } from "./routing/addresses.ts";
+import type { Dial, MemberLink } from "./routing/link.ts";
+import { Router, type RouterListener } from "./routing/router.ts";
+
+const CLOSE_TIMEOUT_MS = 10_000;
+/** close() waits this long for the answers to calls that are under way. */
+const DRAIN_MS = 1_000;
+
+/** All that a remote client knows of the world. */
+export interface RemoteHost {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly dial: Dial;
+  /** Starts the thread that renews leases. Without it, they are renewed in the caller's thread. */
+  readonly startThread?: ((addresses: readonly string[], events: RenewalThreadEvents) => RenewalThread) | undefined;
+  /** Is called when the client has ended, or could not connect. */
+  close(): void;
+}
+
+/** Settles as connect() does. */
+export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): Promise<Client> {
+  return new Promise((resolve) => void new RemotePort(settings, host, resolve));
+}
+
+/** What the engine's client takes for its node. */
+class RemotePort implements NodePort, RouterListener {
+  readonly #settings: ConnectSettings;
+  readonly #host: RemoteHost;
+  readonly #settle: (client: Client | PromiseLike<never>) => void;
+  readonly #router: Router;
+  readonly #renewals: Renewals;
+  readonly #connecting: Timer;
+  /** Is undefined until the first link is there. */
+  #engine: LocalEngine | undefined;
+  #problem: EngineError | undefined;
+  #isLate = false;
+
+  constructor(settings: ConnectSettings, host: RemoteHost, settle: (client: Client | PromiseLike<never>) => void) {
+    const { clock, startThread } = host;
+    const addresses = new Addresses(settings.endpoints, settings.auth !== undefined);
+    this.#settings = settings;
+    this.#host = host;
+    this.#settle = settle;
+    this.#router = new Router({ ...settings, ...host, addresses }, this);
+    this.#renewals = new Renewals({
+      clock,
+      log: settings.log,
+      write: (write) => this.#router.write(write),
+      onLost: (call) => this.onAnswer({ kind: "lost", call }),
+      startThread: startThread && ((events) => startThread(addresses.all, events)),
+    });
+    this.#connecting = clock.setTimer(settings.connectTimeoutMs, () => {
+      this.#isLate = true;
+      if (this.#problem !== undefined) this.onUnreachable(this.#problem);
+    });
+  }
+
+  readonly onAnswer = (answer: FromNode): void => this.#engine?.receive(answer);
+
+  onUnreachable(error: EngineError): void {
+    this.#problem = error;
+    if (this.#engine !== undefined || !(this.#isLate || error.code === "UNAUTHENTICATED")) return;
+    this.#end();
+    this.#settle(failure(error));
+  }
+
+  onLink(link: MemberLink, isRestored: boolean): void {
+    const engine = (this.#engine ??= this.#open(link));
+    const { watches } = internalsOf(engine)!;
+    watches.progressRefusal = link.progressRefusal;
+    engine.receive({ kind: "status", status: link.status });
+    if (!isRestored) return;
+    watches.onRestored();
+    // The backup may have a lease, and lack the lock that was taken with it.
+    this.#renewals.loseAll();
+  }
+
+  #open({ status, limits, protocol }: MemberLink): LocalEngine {
+    const { clock, random } = this.#host;
+    const settings = engineSettingsOf(this.#settings, limits);
+    const engine = new LocalEngine(this, clock, settings, random, { kind: "opened", status, shared: undefined });
+    const { calls } = internalsOf(engine)!.context;
+    // An etcd takes one call at a time. In a session, several batches fit into the window at once.
+    calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: batchBytesOf(limits) });
+    this.#connecting.cancel();
+    this.#settle(this.#clientOf(engine));
+    return engine;
+  }
+
+  /** Returns an object with the calls of a client, and without those that only a member has. */
+  #clientOf(engine: LocalEngine): Client {
+    const { clock, random } = this.#host;
+    let closing: Promise<void> | undefined;
+    const close = (): Promise<void> => {
+      const recipesClosed = scope.close();
+      return (closing ??= scope.isEmpty ? engine.close() : recipesClosed.then(() => engine.close()));
+    };
+    const client: Primitives = {
+      get: engine.get.bind(engine),
+      getMany: engine.getMany.bind(engine),
+      range: engine.range.bind(engine),
+      count: engine.count.bind(engine),
+      scan: engine.scan.bind(engine),
+      put: engine.put.bind(engine),
+      delete: engine.delete.bind(engine),
+      compareAndSwap: engine.compareAndSwap.bind(engine),
+      increment: engine.increment.bind(engine),
+      txn: engine.txn.bind(engine),
+      watch: engine.watch.bind(engine),
+      members: engine.members.bind(engine),
+      watchMembers: engine.watchMembers.bind(engine),
+      lease: async (options) => {
+        if (options?.keepAlive !== false) this.#renewals.prepare();
+        return await engine.lease(options);
+      },
+      leases: engine.leases,
+      maintenance: engine.maintenance,
+      cluster: engine.cluster,
+      close,
+      [Symbol.asyncDispose]: close,
+    };
+    const scope = addRecipes(client, { clock, random, timeoutMs: this.#settings.timeoutMs, closeTimeoutMs: CLOSE_TIMEOUT_MS });
+    return client as Client;
+  }
+
+  revision(): number {
+    return this.#router.revision;
+  }
+
+  post(messages: readonly ToNode[]): void {
+    for (const message of this.#renewals.take(messages)) {
+      if (message.kind !== "close") this.#router.post(message);
+      else {
+        this.#renewals.close();
+        this.#router.drain(DRAIN_MS, () => queueMicrotask(() => this.onAnswer({ kind: "closed" })));
+      }
+    }
+  }
+
+  terminate(): Promise<void> {
+    this.#end();
+    return Promise.resolve();
+  }
+
+  #end(): void {
+    this.#connecting.cancel();
+    this.#renewals.close();
+    this.#router.close();
+    this.#host.close();
+  }
+
+  // These concern the thread of a node. Answers go straight to the engine's client.
+  onMessages(): void {}
+  onGone(): void {}
+  ref(): void {}
+  unref(): void {}
+}
+
+/** A batch is closed when it is larger than this. Its last command must still fit into a message. */
+function batchBytesOf({ messageBytesMax }: MemberLimits): number {
+  return Math.min(BATCH_BYTES_MAX, Math.floor(messageBytesMax / 8));
+}
+
+function engineSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): EngineSettings {
+  return {
+    ...limits,
+    requestBytesMax: Math.min(limits.requestBytesMax, limits.messageBytesMax - batchBytesOf(limits) - REQUEST_HEAD_BYTES),
+    consistency,
+    timeoutMs,
+    log,
+    allowConsistencyOverride: true,
+    closeTimeoutMs: CLOSE_TIMEOUT_MS,
+    pendingCallsMax: 100_000,
+    watchersMax: 100_000,
+    watchCreditBytes: 256 << 10,
+    scanPageBytes: 256 << 10,
+    linkCertificate: undefined,
+    isLinkSecure: false,
+  };
+}

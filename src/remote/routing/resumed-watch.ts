@@ -1,0 +1,89 @@
+/**
+ * Remembers how far a watch has got, so that it goes on over the next link without a gap and
+ * without a repetition. Its reader does not notice the change.
+ */
+import { WATCHED_CREDIT_BYTES } from "../../api/remote/protocol.ts";
+import { decodeKv } from "../../core/kv/table/packed-kv.ts";
+import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
+import type { FromNode, Watched } from "../../node/context/boundary.ts";
+import type { Call } from "../../node/context/call-table.ts";
+import type { MemberLink } from "./link.ts";
+
+export class ResumedWatch {
+  readonly #order: Call<"watch">;
+  #link: MemberLink | undefined;
+  /** The first revision that the reader lacks. It is undefined before the first link and reset. */
+  #next: number | undefined;
+  #isInitial: boolean;
+  #creditBytes: number;
+  #wantsProgress = false;
+  #isRegistered = false;
+  /** The revision or the reset that comes in parts, and how many of its items the reader has. */
+  #parted: Pick<Watched, "what" | "revision" | "count"> | undefined;
+  /** How many items of it the present link has sent. */
+  #sent = 0;
+
+  constructor(order: Call<"watch">) {
+    this.#order = order;
+    this.#next = order.fromRevision;
+    this.#isInitial = order.initial;
+    this.#creditBytes = order.creditBytes;
+  }
+
+  /** Opens the watch on a link. `seenRevision` is the newest revision that the client has heard of. */
+  open(link: MemberLink, seenRevision: number): void {
+    this.#link = link;
+    this.#sent = 0;
+    link.send({ ...this.#order, fromRevision: this.#next, initial: this.#isInitial, creditBytes: this.#creditBytes });
+    if (this.#wantsProgress) this.requestProgress();
+    // The link may break before it tells where the watch has begun, and after a later write of this
+    // client was applied. The watch must not miss that write.
+    if (!this.#isInitial) this.#next ??= seenRevision + 1;
+  }
+
+  credit(bytes: number): void {
+    this.#creditBytes += bytes;
+    this.#link?.send({ kind: "watchCredit", watches: [this.#order.call], bytes: [bytes] });
+  }
+
+  requestProgress(): void {
+    this.#wantsProgress = true;
+    this.#link?.send({ kind: "watchProgress", watch: this.#order.call });
+  }
+
+  /** Returns what the reader gets of a message, or undefined if it has all of that already. */
+  pass(message: FromNode): FromNode | undefined {
+    if (message.kind === "watched") return this.#passWatched(message);
+    if (message.kind === "failed") return message;
+    if (message.kind !== "watching" || this.#isRegistered) return undefined;
+    this.#isRegistered = true;
+    if (!this.#isInitial) this.#next = message.revision + 1;
+    return message;
+  }
+
+  #passWatched(watched: Watched): Watched | undefined {
+    const { what, revision, more, bytes } = watched;
+    this.#creditBytes -= WATCHED_CREDIT_BYTES + bytes.length;
+    if (what === "reset" && !more) this.#isInitial = false;
+    if (!more && !this.#isInitial) this.#next = Math.max(this.#next ?? 0, revision + 1);
+    if (what === "progress") this.#wantsProgress = false;
+    return what === "events" || what === "reset" ? this.#unrepeated(watched) : watched;
+  }
+
+  /** A new link sends a revision or a reset from its beginning. What the reader has is cut off. */
+  #unrepeated(watched: Watched): Watched | undefined {
+    const { what, revision, count, more, bytes } = watched;
+    const known = this.#parted?.what === what && this.#parted.revision === revision ? this.#parted.count : 0;
+    const before = known === 0 ? 0 : this.#sent;
+    this.#sent = before + count;
+    this.#parted = more ? { what, revision, count: Math.max(known, this.#sent) } : undefined;
+    const repeated = Math.min(count, known - before);
+    if (repeated === 0) return watched;
+    let at = 0;
+    for (let i = 0; i < repeated; i++) at = (what === "events" ? decodeWatchEvent(bytes, at) : decodeKv(bytes, at)).next;
+    const isDropped = what === "events" && repeated === count;
+    // The reader gives credit back only for what it gets.
+    this.credit(at + (isDropped ? WATCHED_CREDIT_BYTES : 0));
+    return isDropped ? undefined : { ...watched, bytes: bytes.subarray(at), count: count - repeated };
+  }
+}

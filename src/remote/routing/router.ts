@@ -1,0 +1,348 @@
+/**
+ * Stands for the node in a remote client. It takes the calls that a node takes, sends them over the
+ * chosen link, and answers each exactly once. When a link is lost, reads, watches and numbered
+ * writes go on over the next one. Any other write that has left fails with `mayHaveApplied`.
+ */
+import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
+import { STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
+import { EngineError, fromWire } from "../../errors.ts";
+import type { Timer } from "../../host/clock.ts";
+import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
+import type { OwnWrite } from "../../node/context/replicated-state.ts";
+import { DeadlineHeap } from "../../node/data/deadline-heap.ts";
+import { ClientSession } from "./client-session.ts";
+import { LinkChoice, type LinkChoiceOptions, type LinkUser } from "./link-choice.ts";
+import { noEndpoint, type MemberLink } from "./link.ts";
+import { ResumedWatch } from "./resumed-watch.ts";
+import { RoutedCall } from "./routed-call.ts";
+
+/** A member knows best why a call has taken too long. Its answer may come this much later. */
+const GRACE_MS = 100;
+/** The bytes of the writes that wait or are under way. Further ones are refused. */
+const WRITE_BYTES_MAX: number = 256 << 20;
+/** So many changes are under way at most, and as many other calls. So neither starves the other. */
+const SENT_MAX = STREAM_CALLS_MAX / 2;
+/** No further write leaves while so many bytes of writes are under way. */
+const SENT_BYTES_MAX: number = 8 << 20;
+/** The ids of the router's own writes begin here, far above those of its callers. */
+const OWN_CALLS: number = 2 ** 52;
+
+/** The one whose calls are routed. */
+export interface RouterListener {
+  onAnswer(answer: FromNode): void;
+  /** There is a new link. After a restore, the router has forgotten all watches. */
+  onLink(link: MemberLink, isRestored: boolean): void;
+  /** No endpoint has answered in a whole round. The router goes on trying. */
+  onUnreachable(error: EngineError): void;
+}
+
+export class Router implements LinkUser {
+  readonly #options: LinkChoiceOptions;
+  readonly #listener: RouterListener;
+  readonly #choice: LinkChoice;
+  readonly #session: ClientSession;
+  /** All calls, in the order in which they were made. Each is in one of the three sets. */
+  readonly #calls = new Map<CallId, RoutedCall>();
+  readonly #waitingChanges = new Set<RoutedCall>();
+  readonly #waitingOthers = new Set<RoutedCall>();
+  readonly #sent = new Set<RoutedCall>();
+  readonly #deadlines = new DeadlineHeap<RoutedCall>();
+  readonly #watches = new Map<CallId, ResumedWatch>();
+  /** A backup cannot go on at another member. */
+  readonly #backups = new Set<CallId>();
+  #writeBytes = 0;
+  #sentBytes = 0;
+  #sentChanges = 0;
+  #timer: Timer | undefined;
+  #timerAt = Number.POSITIVE_INFINITY;
+  #nextOwnCall = OWN_CALLS;
+  #isOpeningSession = false;
+  #onIdle: (() => void) | undefined;
+
+  /** Begins to connect. */
+  constructor(options: LinkChoiceOptions, listener: RouterListener) {
+    this.#options = options;
+    this.#listener = listener;
+    this.#session = new ClientSession(options.clock);
+    this.#choice = new LinkChoice(options, this);
+  }
+
+  /** The newest revision that this client has heard of. */
+  get revision(): number {
+    return this.#choice.revision;
+  }
+
+  get isWaiting(): boolean {
+    return this.#calls.size > 0;
+  }
+
+  get canMove(): boolean {
+    return this.#backups.size === 0 && this.#sentChanges === 0;
+  }
+
+  post(message: ToNode): void {
+    if (message.kind === "watch") {
+      const watch = new ResumedWatch(message);
+      this.#watches.set(message.call, watch);
+      if (this.#choice.link !== undefined) watch.open(this.#choice.link, this.revision);
+    } else if (message.kind === "watchCredit") {
+      for (let i = 0; i < message.watches.length; i++) this.#watches.get(message.watches[i]!)?.credit(message.bytes[i]!);
+    } else if (message.kind === "watchProgress") this.#watches.get(message.watch)?.requestProgress();
+    else if (message.kind === "cancel") this.#cancel(message.call);
+    else if ("call" in message && "timeoutMs" in message) this.#add(message, this.#listener.onAnswer);
+  }
+
+  /** Sends a write that does no harm if it is applied twice, such as the renewal of leases. */
+  write({ record, commands, timeoutMs, done, failed }: OwnWrite): void {
+    this.#add({ kind: "write", call: this.#nextOwnCall++, record, commands, timeoutMs, isUrgent: true }, (answer) => {
+      if (answer.kind === "written") done(answer.results);
+      else if (answer.kind === "failed") failed(fromWire(answer.error));
+    });
+  }
+
+  /** Waits for the calls under way and closes the session, as far as that works within `timeoutMs`. */
+  drain(timeoutMs: number, done: () => void): void {
+    const finish = (): void => {
+      timer.cancel();
+      this.#onIdle = undefined;
+      this.close();
+      done();
+    };
+    const timer = this.#options.clock.setTimer(this.#choice.unservedMs < 0 ? timeoutMs : 0, finish);
+    this.#onIdle = () => {
+      const closing = this.#session.closing();
+      if (closing === undefined) finish();
+      else this.write({ ...closing, timeoutMs, done: () => {}, failed: () => {} });
+    };
+    this.#pump();
+  }
+
+  /** Ends the link. Calls fail with CLOSED. */
+  close(): void {
+    this.#choice.close();
+    this.#timer?.cancel();
+    for (const routed of this.#sent) routed.isInDoubt = true;
+    for (const routed of this.#calls.values()) this.#fail(routed, new EngineError("CLOSED", "the client is closed", {}));
+  }
+
+  #add(call: AnsweredCall, answer: (answer: FromNode) => void): void {
+    const routed = new RoutedCall(call, this.#options.clock.now(), answer);
+    const refusal = this.#refusalOf(routed);
+    if (refusal !== undefined) return answer(routed.failure(refusal));
+    this.#calls.set(call.call, routed);
+    this.#writeBytes += bytesOf(routed);
+    if (call.kind === "backup" && call.backup === 0) this.#backups.add(call.call);
+    this.#deadlines.add(routed);
+    this.#armTimer();
+    this.#queue(routed);
+    this.#pump();
+  }
+
+  #refusalOf(routed: RoutedCall): EngineError | undefined {
+    const { link, problem, unservedMs } = this.#choice;
+    if (unservedMs > routed.call.timeoutMs) {
+      if (link === undefined) return problem;
+      const message = `no member that answers has had a leader for ${Math.round(unservedMs)} ms`;
+      if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
+    }
+    if (!routed.isChange || this.#writeBytes + bytesOf(routed) <= WRITE_BYTES_MAX) return undefined;
+    const details = { limit: "pendingBytes", max: WRITE_BYTES_MAX, retryAfterMs: 100 };
+    return new EngineError("OVERLOADED", `more than ${WRITE_BYTES_MAX} bytes of writes are waiting`, details);
+  }
+
+  #queue(routed: RoutedCall): void {
+    (routed.isChange ? this.#waitingChanges : this.#waitingOthers).add(routed);
+  }
+
+  /** Sends what may leave now. Changes leave in the order in which they were made. */
+  #pump(): void {
+    const { link, isMoving } = this.#choice;
+    if (this.#calls.size === 0) return this.#onIdle?.();
+    if (link === undefined) return;
+    for (const routed of this.#waitingOthers) {
+      if (this.#sent.size - this.#sentChanges >= SENT_MAX) break;
+      this.#send(routed, link);
+    }
+    // A change that waits here for a leader can still fail with the promise that nothing has happened.
+    if (isMoving || !link.status.ready) return;
+    for (const routed of this.#waitingChanges) {
+      if (this.#sentChanges >= SENT_MAX || this.#sentBytes >= SENT_BYTES_MAX || !this.#number(routed, link)) break;
+      this.#send(routed, link);
+    }
+  }
+
+  /** Makes a change repeatable, if it can be. Returns false if it has to wait for its numbers. */
+  #number(routed: RoutedCall, link: MemberLink): boolean {
+    if (link.protocol === "etcd") return true;
+    // The id of a member is never used again. Often the link ends because its own member is removed.
+    if (routed.call.kind === "changeMember") routed.isRepeatable = routed.call.change.what === "remove";
+    if (routed.call.kind !== "write" || routed.numbers !== undefined) return true;
+    const numbers = this.#session.number(routed.call);
+    if (numbers === "closed") this.#openSession();
+    if (typeof numbers === "string") return numbers === "refused";
+    routed.numbers = numbers;
+    routed.isRepeatable = true;
+    return true;
+  }
+
+  #openSession(): void {
+    if (this.#isOpeningSession) return;
+    this.#isOpeningSession = true;
+    this.write({
+      ...this.#session.opening(),
+      timeoutMs: STREAM_WAIT_MS_MAX,
+      done: (results) => {
+        this.#isOpeningSession = false;
+        if (this.#session.onOpened(results)) return;
+        const message = "the cluster has no room for another session: writes are not sent again if a connection is lost";
+        this.#options.log({ level: "warn", message, fields: {} });
+      },
+      failed: ({ code, message, details }) => {
+        this.#isOpeningSession = false;
+        if (code !== "TIMEOUT") for (const routed of this.#waitingChanges) this.#fail(routed, new EngineError(code, message, details));
+      },
+    });
+  }
+
+  #send(routed: RoutedCall, link: MemberLink): void {
+    this.#unqueue(routed);
+    this.#sent.add(routed);
+    this.#sentBytes += bytesOf(routed);
+    if (routed.isChange) this.#sentChanges++;
+    const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.endsAt - this.#options.clock.now())) };
+    // The old link may have told a newer revision while this one was dialled.
+    if (link.revision < this.revision && "minRevision" in call) call.minRevision = Math.max(call.minRevision, this.revision);
+    link.send(call);
+  }
+
+  #unqueue(routed: RoutedCall): void {
+    (routed.isChange ? this.#waitingChanges : this.#waitingOthers).delete(routed);
+    if (!this.#sent.delete(routed)) return;
+    this.#sentBytes -= bytesOf(routed);
+    if (routed.isChange) this.#sentChanges--;
+  }
+
+  #remove(routed: RoutedCall, results?: Uint8Array): void {
+    if (routed.numbers !== undefined) this.#session.settle(routed.numbers, results);
+    this.#unqueue(routed);
+    this.#calls.delete(routed.call.call);
+    this.#deadlines.remove(routed);
+    this.#writeBytes -= bytesOf(routed);
+  }
+
+  #fail(routed: RoutedCall, error: EngineError): void {
+    this.#remove(routed);
+    routed.answer(routed.failure(error));
+  }
+
+  #cancel(id: CallId): void {
+    const routed = this.#calls.get(id);
+    if (routed !== undefined) this.#remove(routed);
+    this.#watches.delete(id);
+    this.#backups.delete(id);
+    this.#choice.link?.send({ kind: "cancel", call: id });
+    this.#pump();
+  }
+
+  onAnswer(answer: FromNode): void {
+    if (answer.kind === "status") this.#listener.onAnswer(answer);
+    else if ("call" in answer) {
+      const routed = this.#calls.get(answer.call);
+      if (routed !== undefined) this.#onCallAnswered(routed, answer);
+      const passed = this.#watches.get(answer.call)?.pass(answer);
+      if (passed !== undefined) this.#listener.onAnswer(passed);
+    }
+    this.#pump();
+  }
+
+  #onCallAnswered(routed: RoutedCall, answer: FromNode): void {
+    routed.check(answer);
+    if (answer.kind !== "failed") {
+      this.#remove(routed, answer.kind === "written" ? answer.results : undefined);
+      return routed.answer(answer);
+    }
+    const { code, mayHaveApplied } = answer.error;
+    const hasTime = routed.call.timeoutMs > STREAM_WAIT_MS_MAX && routed.endsAt > this.#options.clock.now();
+    const isOverdue = code === "TIMEOUT" && routed.call.kind !== "backup";
+    if (!isOverdue || !hasTime || !routed.isRepeatable) return this.#fail(routed, fromWire(answer.error));
+    // The member has given up before the caller does.
+    routed.isInDoubt ||= mayHaveApplied;
+    this.#unqueue(routed);
+    this.#requeue();
+  }
+
+  /** Queues all calls that are not under way, in the order in which they were made. */
+  #requeue(): void {
+    this.#waitingChanges.clear();
+    this.#waitingOthers.clear();
+    for (const routed of this.#calls.values()) if (!this.#sent.has(routed)) this.#queue(routed);
+  }
+
+  onLinkLost(error: EngineError): void {
+    for (const routed of this.#sent) {
+      routed.isInDoubt = true;
+      if (routed.isRepeatable) this.#unqueue(routed);
+      else this.#fail(routed, error);
+    }
+    this.#requeue();
+  }
+
+  onLink(link: MemberLink, isRestored: boolean): void {
+    if (isRestored) {
+      // The numbers mean nothing in the restored log, and may even be those of another client.
+      this.#session.forget();
+      this.#watches.clear();
+      const error = noEndpoint("the cluster was restored while the call was under way");
+      for (const routed of this.#waitingChanges) if (routed.isInDoubt) this.#fail(routed, error);
+    }
+    for (const watch of this.#watches.values()) watch.open(link, this.revision);
+    this.#listener.onLink(link, isRestored);
+    this.#pump();
+  }
+
+  onNoChange(): void {
+    if (this.#choice.link === undefined) this.#listener.onUnreachable(this.#choice.problem);
+    else this.#pump();
+  }
+
+  #armTimer(): void {
+    const { clock } = this.#options;
+    const at = this.#deadlines.first?.deadline;
+    if (at === undefined || at >= this.#timerAt) return;
+    this.#timer?.cancel();
+    this.#timerAt = at;
+    this.#timer = clock.setTimer(Math.max(0, at - clock.now()), () => this.#expire());
+  }
+
+  #expire(): void {
+    const now = this.#options.clock.now();
+    for (let due = this.#deadlines.first; due !== undefined && due.deadline <= now; due = this.#deadlines.first) {
+      const isSent = this.#sent.has(due);
+      if (isSent && due.deadline === due.endsAt) {
+        // The grace counts from now. If this thread was blocked, the answer is in the socket already.
+        this.#deadlines.remove(due);
+        due.deadline = now + GRACE_MS;
+        this.#deadlines.add(due);
+        continue;
+      }
+      if (isSent) this.#choice.link?.send({ kind: "cancel", call: due.call.call });
+      due.isInDoubt ||= isSent;
+      this.#fail(due, this.#timeoutOf(due, isSent));
+    }
+    this.#timerAt = Number.POSITIVE_INFINITY;
+    this.#armTimer();
+    this.#pump();
+  }
+
+  #timeoutOf({ call: { timeoutMs } }: RoutedCall, isSent: boolean): EngineError {
+    const { link, problem } = this.#choice;
+    if (link === undefined && problem.code === "UNAUTHENTICATED") return problem;
+    const waitedFor = link?.status.ready === false ? "leader" : link === undefined || isSent ? "connection" : "queue";
+    const reason = link === undefined ? `: ${problem.message}` : waitedFor === "leader" ? ": there is no leader" : "";
+    return new EngineError("TIMEOUT", `the call was not answered within ${timeoutMs} ms${reason}`, { timeoutMs, waitedFor });
+  }
+}
+
+function bytesOf({ call }: RoutedCall): number {
+  return call.kind === "write" ? call.record.length : 0;
+}

@@ -1,0 +1,43 @@
+/** What the tests of connect() share: the real etcds on this machine, clients and relays. */
+import { connect, type Client, type ConnectOptions, type Watch, type WatchBatch } from "../../index.ts";
+import { ETCDS, type Ending } from "../../server/test/wire.ts";
+import { Relay } from "../../transport/test/relay.ts";
+
+const MIDDLE = process.env["ETCD_3_6"];
+const INSTALLED = [...ETCDS, ...(MIDDLE === undefined ? [] : [{ version: "3.6", program: MIDDLE }])];
+
+/** `npm run test:peers` builds 3.6 and tests all versions. Otherwise only the newest one is tested. */
+export const TESTED_ETCDS: readonly { readonly version: string; readonly program: string }[] =
+  MIDDLE === undefined ? INSTALLED.slice(-1) : INSTALLED;
+
+/** With these flags an etcd is ready soon, and grants leases of one second. */
+export const QUICK_ETCD: readonly string[] = ["--heartbeat-interval", "20", "--election-timeout", "200"];
+
+export async function connected(context: Ending, options: ConnectOptions | string): Promise<Client> {
+  const client = await connect(typeof options === "string" ? { endpoints: [options], connectTimeoutMs: 10_000 } : options);
+  context.after(() => client.close());
+  return client;
+}
+
+/** Returns a relay to the address, and the relay's own address. It ends with the test. */
+export async function relayed(context: Ending, target: string): Promise<{ readonly relay: Relay; readonly address: string }> {
+  const relay = new Relay(target);
+  context.after(() => relay.close());
+  return { relay, address: await relay.listen() };
+}
+
+/** Returns a function that resolves with the next batch of the watch that is no progress. */
+export function batchesOf(watch: Watch): () => Promise<WatchBatch> {
+  const batches = watch[Symbol.asyncIterator]();
+  return async () => {
+    for (;;) {
+      const batch = (await batches.next()).value as WatchBatch;
+      if (batch.kind !== "progress") return batch;
+    }
+  };
+}
+
+/** Blocks this thread, as an application does that computes. */
+export function block(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}

@@ -1,0 +1,69 @@
+/**
+ * Remote clients count on one key and watch it, while their answers get lost and members crash or
+ * hang. Each call must get a number of its own, and each watch must see every number once.
+ */
+import assert from "node:assert/strict";
+import type { Client } from "../../index.ts";
+import { SimRandom } from "../../testing/simulated/sim-random.ts";
+import { createTestCluster, type TestCluster } from "../../testing/test-cluster.ts";
+
+const NODES = ["n1", "n2", "n3"];
+const FAULTS = 4;
+
+/** Rejects if a promise is broken. Resolves with the number of connections that were made. */
+export async function simulate(seed: number): Promise<number> {
+  const cluster = await createTestCluster({ seed });
+  const random = new SimRandom(seed);
+  const answers: number[] = [];
+  let connections = 0;
+  let isOver = false;
+  const count = async (client: Client): Promise<void> => {
+    while (!isOver) {
+      answers.push(await client.increment("n"));
+      await cluster.clock.sleep(random.between(0, 400));
+    }
+  };
+  try {
+    const options = { timeoutMs: 50_000, log: ({ message }: { message: string }) => void (connections += Number(message === "connected")) };
+    const clients = [await cluster.connect(options), await cluster.connect(options)];
+    const watched = Promise.all(clients.map(watchToTheEnd));
+    const counted = Promise.all([...clients, ...clients].map(count));
+    for (let i = 0; i < FAULTS; i++) await disturb(cluster, random, i);
+    isOver = true;
+    await counted;
+    const { prevKvs } = await clients[0]!.delete("n", { prevKv: true });
+    const [wanted, seen] = [answers.map((_, at) => at + 1), await watched];
+    assert.equal(prevKvs[0]?.text(), String(answers.length), "each call is applied once");
+    assert.deepEqual(new Set(answers), new Set(wanted), "each call gets its own answer");
+    assert.deepEqual(seen, [wanted, wanted], "each watch sees each change once");
+    return connections;
+  } finally {
+    await cluster.close();
+  }
+}
+
+async function watchToTheEnd(client: Client): Promise<readonly number[]> {
+  const seen: number[] = [];
+  for await (const batch of client.watch("n")) {
+    if (batch.kind !== "events") continue;
+    if (batch.events[0]?.kind !== "put") break;
+    seen.push(Number(batch.events[0].kv.text()));
+  }
+  return seen;
+}
+
+async function disturb(cluster: TestCluster, random: SimRandom, round: number): Promise<void> {
+  await cluster.clock.sleep(random.between(100, 1_000));
+  const { name } = await cluster.leader();
+  // The leader still gets the client's writes and applies them, but the client never hears of it.
+  cluster.link(name, random.pick(["c1", "c2"]), "cut");
+  cluster.link(random.pick(["c1", "c2"]), random.pick(NODES), { delayMs: random.between(1, 300), lossRate: 0.2 });
+  await cluster.clock.sleep(random.between(0, 600));
+  if (round % 4 === 1) await cluster.crash(name);
+  if (round % 4 === 2) cluster.pause(name);
+  if (round % 4 === 3) cluster.partition(NODES.filter((other) => other !== name));
+  await cluster.clock.sleep(random.between(1_000, 4_000));
+  if (round % 4 === 1) await cluster.restart(name);
+  if (round % 4 === 2) cluster.resume(name);
+  await cluster.settle();
+}

@@ -1,0 +1,132 @@
+/**
+ * Remote clients in a simulated cluster. Each has a machine of its own. It runs the shipped client,
+ * and its messages reach the shipped server side as bytes. Only HTTP/2 and the sockets are left out.
+ */
+import { AnswerRoom } from "../../api/answer-room.ts";
+import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
+import { ServedStream } from "../../api/remote/served-stream.ts";
+import type { Client } from "../../client/client.ts";
+import { internalsOf } from "../../client/opening/engine-internals.ts";
+import { EngineError } from "../../errors.ts";
+import { resolveConnectOptions, type ConnectOptions } from "../../remote/options.ts";
+import { openOwnLink, type CallStream, type CallStreamListener } from "../../remote/own-link.ts";
+import { openRemoteClient } from "../../remote/remote-client.ts";
+import { noEndpoint, type Dial } from "../../remote/routing/link.ts";
+import type { SimCluster, SimNode } from "./sim-cluster.ts";
+import { SimMachine, SimProcess } from "./sim-process.ts";
+import type { SimRandom } from "./sim-random.ts";
+
+/** What was lost is sent again after this time, as TCP does it. */
+const RESEND_MS = 200;
+/** A stream breaks if the same message is lost so many times. */
+const LOSSES_MAX = 300;
+/** These bounds are those of a real server. */
+const MESSAGE_BYTES_MAX: number = 2 << 20;
+const CALLS_BYTES_MAX: number = 64 << 20;
+
+const urlOf = ({ name }: SimNode): string => `http://${name}:2379`;
+
+export class SimClients {
+  /** The names of the clients' machines: c1, c2 and so on. */
+  readonly names: string[] = [];
+  readonly #cluster: SimCluster;
+  readonly #random: SimRandom;
+  /** For each member's process, the functions that break its open streams. */
+  readonly #streams = new WeakMap<SimProcess, Set<() => void>>();
+
+  constructor(cluster: SimCluster) {
+    this.#cluster = cluster;
+    this.#random = cluster.random.split("clients");
+  }
+
+  /** Settles as connect() does. All nodes are the client's endpoints. */
+  async connect(options: Omit<ConnectOptions, "endpoints">): Promise<Client> {
+    const { nodes, scheduler } = this.#cluster;
+    const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(urlOf) });
+    if (settings.protocol === "etcd")
+      throw new EngineError("UNSUPPORTED", "a test cluster does not speak etcd's protocol", {
+        feature: "protocol",
+        server: "test cluster",
+      });
+    const name = `c${this.names.length + 1}`;
+    this.names.push(name);
+    for (const node of nodes) this.serve(node);
+    const process = new SimProcess(new SimMachine({ name, scheduler }));
+    const dial: Dial = (address, attempt) => {
+      const node = nodes.find((each) => urlOf(each) === address);
+      if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpoint("nobody listens there"));
+      return openOwnLink((listener) => this.#open(process, node, listener), attempt);
+    };
+    return openRemoteClient(settings, { clock: process.clock, random: this.#random.split(name), dial, close: () => {} });
+  }
+
+  /** Lets a running member tell its address. That writes to the log, so it waits for the first client. */
+  serve(node: SimNode): void {
+    const { engine, process } = node;
+    if (this.names.length === 0 || engine === undefined || process === undefined || this.#streams.has(process)) return;
+    const streams = new Set<() => void>();
+    this.#streams.set(process, streams);
+    process.onKill(() => streams.forEach((hangUp) => hangUp()));
+    internalsOf(engine)!.addresses.add([urlOf(node)]);
+  }
+
+  #open(client: SimProcess, node: SimNode, listener: CallStreamListener): CallStream {
+    this.serve(node);
+    const member = node.process!;
+    const streams = this.#streams.get(member)!;
+    const onEnd = (): void => listener.onEnd(noEndpoint("the connection is lost"));
+    const onBroken = (): void => {
+      client.deliver(onEnd);
+      member.deliver(() => served.close());
+    };
+    const toMember = this.#lane(client, member, onBroken);
+    const toClient = this.#lane(member, client, onBroken);
+    const hangUp = (): void => toClient(onEnd);
+    const served = new ServedStream({
+      engine: internalsOf(node.engine!)!,
+      room: new AnswerRoom(CALLS_BYTES_MAX),
+      messageBytesMax: MESSAGE_BYTES_MAX,
+      end: hangUp,
+      send: (answer) => {
+        const bytes = new Uint8Array(encodeProto("d_engine.remote.Answer", answer));
+        toClient(() => {
+          stream.heard++;
+          listener.onMessage(decodeProto("d_engine.remote.Answer", bytes));
+        });
+        return true;
+      },
+    });
+    const stream: CallStream & { heard: number } = {
+      heard: 0,
+      send: (request) => {
+        const bytes = encodeProto("d_engine.remote.Request", request);
+        toMember(() => served.receive(decodeProto("d_engine.remote.Request", bytes)));
+      },
+      close: () => {
+        streams.delete(hangUp);
+        toMember(() => served.close());
+      },
+    };
+    streams.add(hangUp);
+    return stream;
+  }
+
+  /** Returns one direction of a stream. It keeps the order, so a lost message holds up the later ones. */
+  #lane(from: SimProcess, to: SimProcess, onBroken: () => void): (arrive: () => void) => void {
+    const { network, scheduler } = this.#cluster;
+    const waiting: (() => void)[] = [];
+    let arrivesAt = 0;
+    const transmit = (losses: number): void => {
+      const { cut, lossRate, delayMinMs, delayMaxMs } = network.linkFaults(from.machine.name, to.machine.name);
+      if (cut || this.#random.chance(lossRate)) {
+        scheduler.after(RESEND_MS, losses < LOSSES_MAX ? () => transmit(losses + 1) : onBroken);
+        return;
+      }
+      arrivesAt = Math.max(arrivesAt, scheduler.now + this.#random.between(delayMinMs, delayMaxMs));
+      for (const arrive of waiting.splice(0)) scheduler.at(arrivesAt, () => to.deliver(arrive));
+    };
+    return (arrive) => {
+      if (waiting.push(arrive) === 1) transmit(0);
+    };
+  }
+}
