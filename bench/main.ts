@@ -14,6 +14,7 @@ import path from "node:path";
 import { parseArgs } from "node:util";
 import type { Leadership } from "#process-cluster";
 import { comparisons } from "./against.ts";
+import { measureConnect } from "./connect.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
@@ -455,6 +456,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   keys: manyKeys,
   increment: () => measureIncrements(setting),
   view: () => measureViewReads(setting),
+  connect: () => measureConnect(setting),
   steady: steadyWrites,
   deletion: bigDeletion,
   backup: backups,

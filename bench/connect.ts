@@ -1,0 +1,54 @@
+/** Measures the processor time that a call costs a remote client: connect() beside npm's etcd3. */
+import { Servers } from "#servers";
+import { connect } from "d-engine/client";
+import { Etcd3 } from "etcd3";
+import type { Setting } from "./interruptions.ts";
+import { keyIndex, makeKeys, runLoad } from "./load.ts";
+import { median, round, summarize } from "./report.ts";
+import { VALUE_BYTES } from "./work.ts";
+
+const CALLERS = 100;
+const KEYS = makeKeys(1_000);
+const VALUE = Buffer.alloc(VALUE_BYTES, 1);
+
+type Call = (key: string) => Promise<unknown>;
+
+/** Both clients run in this process and take turns. They use the same server, in a process of its own. */
+export async function measureConnect({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+  const endings: (() => unknown)[] = [];
+  try {
+    const { addresses } = await Servers.start({ after: (end) => void endings.push(end) }, "ours", 1, { directoryPrefix });
+    const ours = await connect({ endpoints: addresses });
+    const theirs = new Etcd3({ hosts: [...addresses] });
+    endings.unshift(
+      () => ours.close(),
+      () => theirs.close(),
+    );
+    await Promise.all(KEYS.map((key) => ours.put(key, VALUE)));
+    const calls: Readonly<Record<string, readonly [Call, Call]>> = {
+      put: [(key) => ours.put(key, VALUE), (key) => theirs.put(key).value(VALUE).exec()],
+      "linearizable get": [async (key) => (await ours.get(key))!.value, (key) => theirs.get(key).buffer()],
+    };
+    print(`\nProcessor time in the client, ${CALLERS} callers, one durable server`);
+    for (const [name, [own, other]] of Object.entries(calls)) {
+      const pairs: (readonly [number, number])[] = [];
+      while (pairs.length <= (quick ? 3 : 5)) pairs.push([await microsecondsOf(own, quick), await microsecondsOf(other, quick)]);
+      // The first pair only warms up.
+      pairs.shift();
+      const [ownUs, otherUs] = ([0, 1] as const).map((side) => round(median(pairs.map((pair) => pair[side]))));
+      print(`  ${name}: connect() ${ownUs} us, etcd3 ${otherUs} us`);
+      const shares = pairs.map(([one, beside]) => (100 * one) / beside);
+      goals.push(summarize(`connect(): processor time of a ${name}`, shares, { unit: "% of etcd3", required: 25, bound: "most" }));
+    }
+  } finally {
+    for (const end of endings) await end();
+  }
+}
+
+/** Counts all threads of this process, and its time in the kernel. */
+async function microsecondsOf(call: Call, quick: boolean): Promise<number> {
+  const load = { clients: CALLERS, seconds: quick ? 0.5 : 1.5 };
+  const { failures, cpuUs, operations } = await runLoad(load, (caller, count) => call(KEYS[keyIndex(caller, count, KEYS.length)]!));
+  if (failures > 0) throw new Error("calls have failed, so their cost means nothing");
+  return cpuUs / operations;
+}
