@@ -10,7 +10,8 @@ import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
-import { CommandBatch, COMMAND_HEADER_BYTES, OP_SESSION_CLOSE } from "../commands/command.ts";
+import { FEATURE_LEVEL } from "../../levels.ts";
+import { CommandBatch, COMMAND_HEADER_BYTES, OP_INCREMENT } from "../commands/command.ts";
 import { growth, withoutGrowth } from "../commands/no-space.ts";
 import { growthCost } from "../commands/growth-cost.ts";
 import { KvMachine, type MachineEntry } from "./machine.ts";
@@ -78,6 +79,8 @@ class Drawing {
       return { kind: "put", key: this.key(), value, lease, ttlMs: undefined, ignoreValue, ignoreLease, prevKv };
     }
     if (what < 6) return { kind: "delete", where: this.#draw(2) === 0 ? this.key() : this.interval(), prevKv: true };
+    if (what < 7 && this.#draw(2) === 0)
+      return { kind: "increment", key: this.key(), by: this.#draw(9) - 4, lease: undefined, ttlMs: 1 + this.#draw(50) };
     if (what < 7) return { kind: "get", key: this.key() };
     if (what < 9) return { kind: "range", request: this.range() };
     return { kind: "txn", txn: this.txn(depth + 1) };
@@ -120,6 +123,7 @@ class Drawing {
       case 4:
         return batch.put(this.key(), this.value(), { lease: this.one(LEASES), prevKv: true });
       case 5:
+        if (this.#draw(2) === 0) return batch.increment(this.key(), this.#draw(9) - 4, { ttlMs: 1 + this.#draw(50) });
         return batch.compareAndSwap(this.key(), this.#draw(2) === 0 ? undefined : this.value(), this.value());
       case 6:
         return batch.deleteKey(this.key(), { prevKv: true });
@@ -150,7 +154,7 @@ class Drawing {
 
 /** Makes a batch, which may be damaged. Its commands are behind the prefix. */
 function drawnRecord(draw: Draw, sessions: readonly BatchSession[]): { record: Uint8Array; count: number } {
-  const batch = new CommandBatch(64);
+  const batch = new CommandBatch(64, undefined, FEATURE_LEVEL);
   const drawing = new Drawing(draw, sessions);
   const commands = 1 + draw(8);
   for (let left = commands; left > 0; left--) drawing.command(batch);
@@ -175,7 +179,7 @@ function spoiled(record: Uint8Array, draw: Draw): Uint8Array {
       return record;
     case 2:
       // Changes the header of the first command: its kind, its flags or its lengths.
-      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(OP_SESSION_CLOSE + 3);
+      record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(OP_INCREMENT + 3);
       return record;
     case 3:
       if (length < 16) return record;
@@ -261,7 +265,7 @@ test("entries of any bytes are applied without harm, and members stay equal even
       const commands = record.subarray(BATCH_PREFIX_BYTES);
       const session =
         draw(2) === 0 ? { ...sessions[draw(sessions.length)]!, sequence: 1 + draw(90), acked: draw(3) * draw(30) } : undefined;
-      const entry: MachineEntry = { index, term: 1, clockMs, featureLevel: 1, commands, count, session };
+      const entry: MachineEntry = { index, term: 1, clockMs, featureLevel: FEATURE_LEVEL, commands, count, session };
       growth(record, count);
       assert.ok(growthCost(record, count, busy).bytes >= record.length);
       const results = new ResultReader(applyBusily(busy, entry, true, drawOf(seed * 1_000 + index)));
