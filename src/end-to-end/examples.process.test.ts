@@ -90,6 +90,19 @@ test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
   });
 });
 
+test("the service sells each seat once, although one of its three replicas is killed", { timeout: 120_000 }, async () => {
+  const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, root);
+  assert.deepEqual(output.trimEnd().split("\n"), [
+    "before the flag is set: the sale is not open",
+    ...["sold", "sold", "sold", "too many requests"].map((answer) => `ann asks: ${answer}`),
+    "the front desk was killed, and one of 2 replicas has taken over",
+    "4 of 10 guests got the last 4 seats",
+    "report: 5 sold, 5 delivered",
+    "etcd_server_has_leader 1",
+  ]);
+  assert.equal(code, 0);
+});
+
 const demo = path.join(examples, "demo/main.js");
 /** The demo puts its files into the system's temporary directory. */
 const leftovers = (): readonly string[] => readdirSync(tmpdir()).filter((name) => name.startsWith("d-engine-demo-"));

@@ -1,0 +1,63 @@
+/**
+ * One replica of the ticket shop. It is a member of the cluster, and answers HTTP.
+ *
+ *   node replica.js NAME DIRECTORY '{"n1":"127.0.0.1:2381","n2":"127.0.0.1:2382","n3":"127.0.0.1:2383"}'
+ *
+ *   POST /tickets/SHOW/USER   buys a ticket
+ *   GET /metrics              is for Prometheus
+ */
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { Engine, EngineError } from "d-engine";
+import { serve } from "d-engine/server";
+import { offerFrontDesk, startJobs, TTL_MS } from "./jobs.ts";
+import { createShop, isWithinLimit, sell } from "./shop.ts";
+
+type Reply = readonly [status: number, text: string];
+
+const [name = "", dataDir = "", members = "{}"] = process.argv.slice(2);
+const bootstrap = JSON.parse(members) as Record<string, string>;
+const engine = await Engine.open({ name, dataDir, bootstrap, peer: { listen: bootstrap[name] ?? "" } });
+await engine.waitReady({ timeoutMs: 60_000 });
+const shop = createShop(engine);
+const flags = await shop.client.view({ prefix: "flags/" });
+
+async function answer(request: string): Promise<Reply> {
+  if (request === "GET /metrics") return [200, await engine.metrics()];
+  const [, show, user] = /^POST \/tickets\/(\w{1,40})\/(\w{1,40})$/.exec(request) ?? [];
+  if (show === undefined || user === undefined) return [404, "not found"];
+  if (flags.get("flags/sale")?.text() !== "open") return [403, "the sale is not open"];
+  if (!(await isWithinLimit(shop, user))) return [429, "too many requests"];
+  return (await sell(shop, { show, user })) ? [201, "sold"] : [409, "sold out"];
+}
+
+function apologize(failure: unknown): Reply {
+  // A sale can be repeated even if it may have happened, because a user gets only one ticket.
+  if (EngineError.is(failure) && (failure.isRetryable || failure.mayHaveApplied)) return [503, "please try again"];
+  console.error(failure);
+  return [500, "failed"];
+}
+
+const http = createServer(({ method, url }, response) => {
+  answer(`${method} ${url}`)
+    .catch(apologize)
+    .then(([status, text]) => response.writeHead(status, { "content-type": "text/plain" }).end(text))
+    .catch(console.error);
+}).listen(0, "127.0.0.1");
+await once(http, "listening");
+const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`;
+
+// This port is for tools and services that are no members.
+const server = await serve(engine, { listen: "127.0.0.1:0" });
+await shop.client.register(`replicas/${name}`, url, { ttlMs: TTL_MS });
+startJobs(shop);
+offerFrontDesk(shop, url).catch(console.error);
+console.log(server.addresses[0]);
+
+await Promise.race(["SIGTERM", "SIGINT", "disconnect"].map((event) => once(process, event)));
+await once(http.close(), "close");
+await server.close();
+// This hands over the jobs and the front desk, and takes the replica off the list.
+await engine.close();
+if (process.connected) process.disconnect();
