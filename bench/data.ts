@@ -11,7 +11,9 @@ const KEYS = 10_000;
 const CALLERS = 500;
 const VIEW_READS = 5_000_000;
 
-/** Puts and increments take turns on one cluster. The first pair warms it up, and does not count. */
+/**
+ * Puts and increments take turns on one cluster. The first pair warms it up, and does not count.
+ */
 export async function measureIncrements({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const load = { clients: CALLERS, keys: KEYS, seconds: quick ? 0.7 : 2 };

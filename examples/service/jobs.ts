@@ -22,7 +22,9 @@ export function startJobs({ client, outbox }: Shop): void {
   });
 }
 
-/** One replica is the front desk, and tells others where it is. This runs until the shop is closed. */
+/**
+ * One replica is the front desk, and tells others where it is. This runs until the shop is closed.
+ */
 export async function offerFrontDesk({ client }: Shop, url: string): Promise<void> {
   for (;;) {
     try {

@@ -1,6 +1,7 @@
 /**
- * Starts three replicas of a ticket shop (replica.ts) as processes. It then acts as their operator,
- * who connects from outside, and as their customers. One replica is killed in the middle of the sale.
+ * Starts three replicas of a ticket shop (replica.ts) as processes. It then acts as their
+ * operator, who connects from outside, and as their customers. One replica is killed in the middle
+ * of the sale.
  *
  *   npm run build && node examples/dist/service/main.js
  */
@@ -80,7 +81,11 @@ try {
   const printed = [...processes.values()].map((child) => once(child.stdout!, "data", { signal: AbortSignal.timeout(WAIT_MS) }));
   const endpoints = (await Promise.all(printed)).map((line) => String(line).trim());
   const cluster = await connect({ endpoints, timeoutMs: WAIT_MS });
-  await runSale(createShop(cluster), processes).finally(() => cluster.close());
+  try {
+    await runSale(createShop(cluster), processes);
+  } finally {
+    await cluster.close();
+  }
 } finally {
   for (const child of processes.values()) child.kill();
   await Promise.all(exits);

@@ -1,7 +1,7 @@
 /**
  * One replica of the ticket shop. It is a member of the cluster, and answers HTTP.
  *
- *   node replica.js NAME DIRECTORY '{"n1":"127.0.0.1:2381","n2":"127.0.0.1:2382","n3":"127.0.0.1:2383"}'
+ *   node replica.js NAME DIRECTORY '{"n1":"127.0.0.1:2381","n2":"127.0.0.1:2382","n3":...}'
  *
  *   POST /tickets/SHOW/USER   buys a ticket
  *   GET /metrics              is for Prometheus

@@ -1,6 +1,6 @@
 /**
- * The data of a ticket shop, and how it sells. This file needs only a Client. So it works the same in
- * a replica, in a tool that connects from outside, and in a test cluster.
+ * The data of a ticket shop, and how it sells. This file needs only a Client. So it works the same
+ * in a replica, in a tool that connects from outside, and in a test cluster.
  */
 import type { Client, Collection } from "d-engine";
 import { z } from "zod";
@@ -29,7 +29,9 @@ export async function isWithinLimit({ client }: Shop, user: string): Promise<boo
   return (await client.increment(`requests/${user}`, 1, { ttlMs: 60_000 })) <= REQUESTS_MAX;
 }
 
-/** Tells whether the user has a ticket now. Who asks again within a day does not get a second one. */
+/**
+ * Tells whether the user has a ticket now. Who asks again within a day does not get a second one.
+ */
 export function sell({ client, shows, outbox }: Shop, order: { show: string; user: string }): Promise<boolean> {
   const id = `${order.show}/${order.user}`;
   return client.withLock(`locks/${order.show}`, async (lock) => {

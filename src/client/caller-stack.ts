@@ -9,9 +9,9 @@
  */
 
 /**
- * Returns a promise that rejects with `reason`, whose stack then names the functions that await the
- * promise. Write `resolve(failure(error))` in the place of `reject(error)`. The error is changed, so
- * each caller needs its own.
+ * Returns a promise that rejects with `reason`, whose stack then names the functions that await
+ * the promise. Write `resolve(failure(error))` in the place of `reject(error)`. The error is
+ * changed, so each caller needs its own.
  */
 export function failure(reason: Error): PromiseLike<never> {
   // A promise that has settled already ignores this object. A real promise would reject unhandled.

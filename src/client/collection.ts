@@ -1,4 +1,7 @@
-/** Typed documents under a prefix. A schema checks them when they are written and when they are read. */
+/**
+ * Typed documents under a prefix. A schema checks them when they are written and when they are
+ * read.
+ */
 import type { ValueIssue } from "../errors.ts";
 import type { CallOptions, PutOptions, PutResult, ReadOptions, Revision } from "./kv.ts";
 import type { DeleteOp, PutOp } from "./transaction.ts";

@@ -1,6 +1,7 @@
 /**
- * The metrics of an engine. They have etcd's names where dashboards expect them. A server adds those
- * of its calls and its process (server/metrics.ts). An application has its own for the process.
+ * The metrics of an engine. They have etcd's names where dashboards expect them. A server adds
+ * those of its calls and its process (server/metrics.ts). An application has its own for the
+ * process.
  */
 import type { CertificateStatus, NodeInspection } from "../../node/context/boundary.ts";
 import type { Calls } from "../calls/calls.ts";

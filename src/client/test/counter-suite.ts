@@ -1,4 +1,6 @@
-/** What every client promises about counters and times to live in transactions. Etcd has neither. */
+/**
+ * What every client promises about counters and times to live in transactions. Etcd has neither.
+ */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
@@ -44,13 +46,16 @@ export const counterSuite: readonly ClientCase[] = [
         await assert.rejects(client.increment("count/by", by), code("INVALID_ARGUMENT"));
         await assert.rejects(client.txn({ success: [{ increment: "count/by", by }] }), code("INVALID_ARGUMENT"));
       }
-      await assert.rejects(client.txn({ success: [{ increment: "count/by" }, { delete: "count/by" }] }), code("INVALID_ARGUMENT"));
+      const twice = [{ increment: "count/by" }, { delete: "count/by" }];
+      await assert.rejects(client.txn({ success: twice }), code("INVALID_ARGUMENT"));
     },
   },
   {
     name: "a transaction increments several counters at one revision, and reads what it has counted",
     run: async (client) => {
-      const result = await client.txn({ success: [{ increment: "count/a", by: -3 }, { increment: "count/b" }, { get: "count/a" }] });
+      const result = await client.txn({
+        success: [{ increment: "count/a", by: -3 }, { increment: "count/b" }, { get: "count/a" }],
+      });
       assert.ok(result.succeeded);
       const [a, b, read] = result.results;
       assert.deepEqual([a + b, read?.text(), read?.modRevision], [-2, "-3", result.revision]);

@@ -26,7 +26,8 @@ export class Outage {
 
 /** Returns the longest outage during which the call is still taken. */
 function patienceMs(call: ToNode): number {
-  if (call.kind === "write" || call.kind === "members" || call.kind === "moveLeader" || call.kind === "changeMember") return call.timeoutMs;
+  const { kind } = call;
+  if (kind === "write" || kind === "members" || kind === "moveLeader" || kind === "changeMember") return call.timeoutMs;
   if (!("consistency" in call)) return Number.POSITIVE_INFINITY;
   if (call.consistency !== "eventual") return call.timeoutMs;
   // An eventual read needs a majority only if this node's data may be too old for it.

@@ -1,4 +1,7 @@
-/** The view of a collection. A schema may be asynchronous, so documents are read before they are shown. */
+/**
+ * The view of a collection. A schema may be asynchronous, so documents are read before they are
+ * shown.
+ */
 import type { CollectionView, Item, ItemEvent } from "../../collection.ts";
 import type { CallOptions, KeyValue } from "../../kv.ts";
 import { closingIterator } from "./closing-iterator.ts";
@@ -45,8 +48,9 @@ export class DocumentView<T> extends RangeView implements CollectionView<T> {
   }
 
   #list(): readonly Item<T>[] {
-    const { steps, copy } = this.#parts.followed;
-    if (this.#listed?.steps !== steps) this.#listed = { steps, items: copy.list().flatMap((kv) => this.#parts.items.get(kv) ?? []) };
+    const { followed, items } = this.#parts;
+    const { steps, copy } = followed;
+    if (this.#listed?.steps !== steps) this.#listed = { steps, items: copy.list().flatMap((kv) => items.get(kv) ?? []) };
     return this.#listed.items;
   }
 }

@@ -135,8 +135,8 @@ function isPlain(value: unknown): value is Record<string, unknown> {
 }
 
 /**
- * Copies objects, arrays, dates, maps, sets and bytes. Instances of other classes are shared, because
- * a copy would lack their private parts. Freezing would not protect a date or a map.
+ * Copies objects, arrays, dates, maps, sets and bytes. Instances of other classes are shared,
+ * because a copy would lack their private parts. Freezing would not protect a date or a map.
  */
 export function copyDocument<T>(value: T): T {
   if (typeof value !== "object" || value === null) return value;

@@ -80,12 +80,9 @@ export class FollowedRange {
     this.#admit();
     const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
     const late = `the view did not reach revision ${revision} within ${timeoutMs} ms`;
+    const timedOut = (): EngineError => new EngineError("TIMEOUT", late, { timeoutMs, waitedFor: "quorum" });
     const wait = new Ending();
-    const undos = [
-      wait.endWith(this.#ending),
-      wait.endOnAbort(signal),
-      wait.endAfter(this.#scope.host.clock, timeoutMs, () => new EngineError("TIMEOUT", late, { timeoutMs, waitedFor: "quorum" })),
-    ];
+    const undos = [wait.endWith(this.#ending), wait.endOnAbort(signal), wait.endAfter(this.#scope.host.clock, timeoutMs, timedOut)];
     const reached = new Promise<void>((resolve) => {
       this.#waiters.set(resolve, revision);
       undos.push(() => void this.#waiters.delete(resolve));
@@ -101,7 +98,12 @@ export class FollowedRange {
   changes(options: Pick<CallOptions, "signal"> = {}): ChangeReader {
     const signal = followSignal(options);
     this.#admit();
-    const reader = new ChangeReader(() => ({ kind: "reset", revision: this.revision, kvs: this.copy.list(), reason: "compacted" }));
+    const reader = new ChangeReader(() => ({
+      kind: "reset",
+      revision: this.revision,
+      kvs: this.copy.list(),
+      reason: "compacted",
+    }));
     const { ending } = reader;
     this.#readers.add(reader);
     ending.onEnd(() => this.#readers.delete(reader));
@@ -161,7 +163,9 @@ export class FollowedRange {
     for (const [resolve, wanted] of this.#waiters) if (wanted <= revision) resolve();
   }
 
-  /** A revision that changes only other keys brings no event. Only progress tells that it is past. */
+  /**
+   * A revision that changes only other keys brings no event. Only progress tells that it is past.
+   */
   #askProgress(): void {
     this.#progressTimer?.cancel();
     if (this.#waiters.size === 0 || this.#ending.isOver()) return;
@@ -173,7 +177,8 @@ export class FollowedRange {
     const askedAt = this.#elapsedNow();
     try {
       // This transaction is linearizable whatever the client's default is, and returns no value.
-      const { revision } = await this.#scope.client.txn({ compare: [{ key: this.#firstKey, version: 0 }] }, { signal, timeoutMs });
+      const compare = [{ key: this.#firstKey, version: 0 }];
+      const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
       await this.at(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - askedAt)) });
       this.#confirmedAt = askedAt;
     } finally {
@@ -203,7 +208,8 @@ function checkCall(options: CallOptions): void {
 /** All readers share a change, and the copy shares its key-values. */
 function frozen(change: ViewChange): ViewChange {
   if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
-  const events = change.events.map((event) => Object.freeze(event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
+  const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));
+  for (const event of events) Object.freeze(event);
   return Object.freeze({ ...change, events: Object.freeze(events) });
 }
 

@@ -38,7 +38,10 @@ export class KeyPrefix {
     return isKey(target) ? this.key(target) : this.range(target);
   }
 
-  /** Returns a copy with whole keys. What has a wrong shape stays as it is, and the client refuses it. */
+  /**
+   * Returns a copy with whole keys. What has a wrong shape stays as it is, and the client refuses
+   * it.
+   */
   txn(txn: Txn, depth = 1): Txn {
     if (depth > DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deep");
     if (typeof txn !== "object" || txn === null) return txn;
@@ -68,7 +71,8 @@ export class KeyPrefix {
   kv<T extends KeyMeta | undefined>(kv: T): T {
     if (kv === undefined) return kv;
     const key = this.strip(kv.keyBytes);
-    return ("value" in kv ? createKeyValueOf(key, kv as KeyMeta as KeyValue) : createKeyMeta({ ...kv, key, value: NOTHING })) as T;
+    if ("value" in kv) return createKeyValueOf(key, kv as KeyMeta as KeyValue) as KeyMeta as T;
+    return createKeyMeta({ ...kv, key, value: NOTHING }) as T;
   }
 
   putResult(result: PutResult): PutResult {

@@ -4,7 +4,9 @@ import type { CallOptions, Key, KeyRange, KeyValue, Revision } from "../../kv.ts
 import type { View, ViewChange } from "../../view.ts";
 import type { FollowedRange } from "./followed-range.ts";
 
-/** The calls that are the same for keys and for documents. The interface LiveCopy describes them. */
+/**
+ * The calls that are the same for keys and for documents. The interface LiveCopy describes them.
+ */
 export abstract class RangeView {
   readonly #followed: FollowedRange;
 

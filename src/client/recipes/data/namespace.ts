@@ -73,7 +73,9 @@ export class Namespace implements Client {
   readonly #parentClient: Client;
   readonly #prefix: KeyPrefix;
   readonly #scope: Scope;
-  /** Ends streams and renewals. It comes after the end of the recipes, which need both until then. */
+  /**
+   * Ends streams and renewals. It comes after the end of the recipes, which need both until then.
+   */
   readonly #ending = new Ending();
 
   constructor(parent: Client, prefix: string, addRecipes: (client: Primitives) => Scope) {
@@ -131,7 +133,10 @@ export class Namespace implements Client {
     return await ofKey(key, this.#parent.increment(this.#prefix.key(key), by, options));
   }
 
-  async txn<const S extends readonly Op[], const F extends readonly Op[]>(txn: Txn<S, F>, options?: CallOptions): Promise<TxnResult<S, F>> {
+  async txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
+    txn: Txn<S, F>,
+    options?: CallOptions,
+  ): Promise<TxnResult<S, F>> {
     const whole = this.#prefix.txn(txn);
     return this.#prefix.txnResult(whole, await this.#parent.txn(whole, options)) as TxnResult<S, F>;
   }
@@ -178,7 +183,9 @@ export class Namespace implements Client {
     return this.close();
   }
 
-  /** Returns an ending that comes with the namespace's or with the signal, and is then forgotten. */
+  /**
+   * Returns an ending that comes with the namespace's or with the signal, and is then forgotten.
+   */
   #endingOfStream(signal: AbortSignal | undefined): Ending {
     const ending = new Ending();
     ending.onEnd(ending.endWith(this.#ending));

@@ -1,6 +1,6 @@
 /**
- * The key-values of a view. A map finds single keys. The sorted list is made only when somebody asks
- * for it. Each loop gets its own list, so it stays at one revision, even across an await.
+ * The key-values of a view. A map finds single keys. The sorted list is made only when somebody
+ * asks for it. Each loop gets its own list, so it stays at one revision, even across an await.
  */
 import { inspect, type InspectOptionsStylized } from "node:util";
 import { mapKey, type KeyInterval } from "../../../core/bytes.ts";
@@ -73,7 +73,9 @@ export class SortedCopy {
   }
 }
 
-/** Returns the text of a key. Other bytes get a lone surrogate in front, which no valid text has. */
+/**
+ * Returns the text of a key. Other bytes get a lone surrogate in front, which no valid text has.
+ */
 function nameOf(key: Uint8Array): string {
   return decodeText(key) ?? `\ud800${mapKey(key)}`;
 }

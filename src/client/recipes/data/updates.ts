@@ -28,8 +28,8 @@ interface KeyQueue {
   /** When the last update has succeeded. */
   movedAt: number;
   /**
-   * What the last update wrote, and how many had entered when it sent that. One that came later must
-   * read the key, or it could decide on a value that was replaced before its call.
+   * What the last update wrote, and how many had entered when it sent that. One that came later
+   * must read the key, or it could decide on a value that was replaced before its call.
    */
   written: { readonly kv: KeyValue; readonly entered: number } | undefined;
 }
@@ -85,7 +85,9 @@ class QueuedUpdate {
   readonly #timeoutMs: number;
   readonly #calledAt: number;
   readonly #place: number;
-  /** Ends the waiting for the turn and for the caller's function. Calls end by their own options. */
+  /**
+   * Ends the waiting for the turn and for the caller's function. Calls end by their own options.
+   */
   readonly #ending = new Ending();
   #timer: Timer | undefined;
 

@@ -1,6 +1,6 @@
 /**
- * Writes to a cluster in virtual time while its members crash, pause and are cut off. Each member has
- * a view. Whatever a view shows must be what the store held at the view's revision.
+ * Writes to a cluster in virtual time while its members crash, pause and are cut off. Each member
+ * has a view. Whatever a view shows must be what the store held at the view's revision.
  */
 import assert from "node:assert/strict";
 import { createTestCluster, type TestCluster } from "../../../../testing/test-cluster.ts";
