@@ -59,6 +59,8 @@ for (const { version, program } of [{ version: undefined, program: "ours" }, ...
     );
     const compared = client.txn({ compare: [{ key: "k0", exists: true }] }, { timeoutMs: 100 });
     await assert.rejects(compared, { mayHaveApplied: false }, "without a majority, nobody can say whether a comparison holds");
+    const isRefusedAtOnce = (error: unknown): boolean => EngineError.is(error, "UNAVAILABLE") && error.details.reason === "noQuorum";
+    await until(() => client.put("late", "", { timeoutMs: 100 }).then(() => false, isRefusedAtOnce), 30_000);
   });
 }
 

@@ -79,6 +79,23 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.ok(many.length === 257 && many.every((kv, i) => kv?.text() === (i % 2 === 0 ? "1" : undefined)));
     });
 
+    test(`a client sees the members change, and can remove one: ${version}`, async (context) => {
+      const address = (await start(context)).addresses[0]!;
+      const client = await connected(context, address);
+      const before = await client.members();
+      await new WireClient(context, address).call("etcdserverpb.Cluster", "MemberAdd", {
+        peerURLs: ["http://127.0.0.1:1"],
+        isLearner: true,
+      });
+      const { members, index } = await client.members();
+      const learner = members.find(({ role }) => role === "learner")!;
+      assert.deepEqual([learner.peerAddress, index], ["127.0.0.1:1", before.index + 1]);
+      await assert.rejects(client.cluster.promote(learner.id), { code: "REFUSED", mayHaveApplied: false });
+      await assert.rejects(client.cluster.moveLeader(learner.id), { code: "REFUSED" });
+      await client.cluster.moveLeader(before.leader);
+      assert.deepEqual((await client.cluster.remove(learner.id)).members, before.members);
+    });
+
     test(`a compaction and a step back of the revision are gaps for a watch: ${version}`, async (context) => {
       const servers = await start(context);
       const client = await connected(context, { endpoints: servers.addresses, ...PATIENT });
