@@ -101,6 +101,8 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       const client = await connected(context, { endpoints: servers.addresses, ...PATIENT });
       await client.put("k", "1");
       await client.maintenance.compact((await client.put("k", "2")).revision);
+      const eager = client.watch("k", { fromRevision: 1, progressMs: 1 });
+      await assert.rejects(eager[Symbol.asyncIterator]().next(), { code: "COMPACTED" }, "no progress comes before the gap");
       const [strict, lenient] = [client.watch("k"), batchesOf(client.watch("k", { fromRevision: 1, onGap: "reset" }))];
       const first = await lenient();
       assert.deepEqual(first.kind === "reset" && [first.reason, first.kvs[0]?.text()], ["compacted", "2"]);

@@ -24,6 +24,12 @@ const FILTERS = { puts: [1], deletes: [0] };
 /** A revision is passed on in parts of this size, as a node does it. */
 const PART_EVENTS = 8_192;
 const PART_BYTES: number = 2 << 20;
+/**
+ * Where etcd cannot be asked, progress repeats the last revision that is known, but not this early.
+ * An etcd tells a gap only a moment after it has created a watch. A reader that hears of a gap after
+ * progress opens its watch again, and would do so for ever.
+ */
+const SETTLED_MS = 2_000;
 
 export interface EtcdWatchOptions {
   readonly connection: EtcdConnection;
@@ -48,6 +54,7 @@ export class EtcdWatch {
   /** The revision up to which progress is wanted. */
   #wanted: number | undefined;
   #isAsking = false;
+  #openedAt = 0;
   #timer: Timer | undefined;
   #isClosed = false;
 
@@ -129,6 +136,7 @@ export class EtcdWatch {
     const from = this.#told === undefined ? this.#order.fromRevision : this.#told + 1;
     // This renews a token that has expired. Older versions would say that the user lacks the right.
     if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
+    this.#openedAt = this.etcd.connection.clock.now();
     const stream = this.etcd.open("Watch", "Watch");
     const wanted = { ...etcdKeys(interval), start_revision: from, prev_kv: prevKv, filters: only && FILTERS[only] };
     stream.send({ create_request: { ...wanted, fragment: true, progress_notify: true } });
@@ -184,8 +192,9 @@ export class EtcdWatch {
     do {
       await this.#credited();
       if (this.#stream !== undefined && this.#events.length === 0 && this.#wanted !== undefined) {
-        if (this.#told! >= this.#wanted || !this.#options.canAskProgress) this.#answerProgress();
-        else this.#stream.send({ progress_request: {} });
+        if (this.#told! >= this.#wanted) this.#answerProgress();
+        else if (this.#options.canAskProgress) this.#stream.send({ progress_request: {} });
+        else if (this.etcd.connection.clock.now() >= this.#openedAt + SETTLED_MS) this.#answerProgress();
       }
       if (this.#wanted !== undefined) await this.etcd.pause();
     } while (this.#wanted !== undefined && !this.#isClosed);
