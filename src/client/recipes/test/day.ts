@@ -16,6 +16,8 @@ const CALM_MS = 35_000;
 const SAMPLE_MS = 1_000;
 /** With the default timing, heartbeats would be most of the work. */
 const TIMING = { heartbeatMs: 500, electionTimeoutMs: 1_500 };
+/** Otherwise each restart would apply hours of log. History still reaches back to the last calm. */
+const SHORT_MEMORY = { snapshotLogBytesMin: 64 << 10, historyMs: 300_000, historyRevisionsMin: 100 };
 const WORKS = ["writes under lock", "writes under election", "writes under singleton", "ticks started"];
 
 export type DayResult = Pick<DayLedger, "broken" | "counts">;
@@ -46,7 +48,7 @@ class Day {
   #uncheckedTickMs = DAY_TICK_MS;
 
   constructor(seed: number) {
-    this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, isObserved: false, engine: TIMING });
+    this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, isObserved: false, engine: TIMING, node: SHORT_MEMORY });
     this.#random = this.#cluster.random.split("day");
     this.#cluster.onOpened = (node, engine) => {
       const owner = `${node.name}/${node.boot}`;
