@@ -48,7 +48,10 @@ export class Ending {
 
   throwIfOver(): void {
     const { reason } = this;
-    if (reason !== undefined) throw reason;
+    if (reason === undefined) return;
+    // A timer may have made the reason, and its stack would not show the caller.
+    Error.captureStackTrace(reason);
+    throw reason;
   }
 
   /** Calls the listener at the end, or at once if that is past. */

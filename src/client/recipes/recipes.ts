@@ -2,6 +2,7 @@
  * Gives a client its recipes: the calls that are written only on the primitive calls and a clock.
  * Every kind of client gets them here, so they behave the same in all.
  */
+import { invalidArgument } from "../../errors.ts";
 import type { Client, Primitives, Recipes } from "../client.ts";
 import type { SingletonOptions } from "../job.ts";
 import type { HeldContext, Lock, LockOptions } from "../lock.ts";
@@ -44,7 +45,10 @@ function recipesOf(scope: Scope): Recipes {
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: HeldContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
-    schedule: (name, when, work) => new ScheduledJob(scope, name, when, work),
+    schedule: (name, when, work, ...more: readonly unknown[]) => {
+      if (more.length > 0) throw invalidArgument("options", "they come before the function, as in { cron, timeZone }");
+      return new ScheduledJob(scope, name, when, work);
+    },
     register: (key, value, options) => registerKey(scope, key, value, options),
   };
 }

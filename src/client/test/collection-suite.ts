@@ -37,6 +37,8 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
   assert.deepEqual(await users.update("ann", () => undefined), older);
   await users.put("bob", { age: 3 });
   assert.deepEqual(await first(9, users.list()), [older, await users.get("bob")]);
+  const locked = client.collection(`locked-${name}`, { schema });
+  await client.withLock(locked.key("ann"), async () => assert.deepEqual(await first(9, locked.list()), []));
   assert.deepEqual(await first(9, users.list({ startId: "b" })), [await users.get("bob")]);
 
   const bad = { age: "old" } as never;

@@ -119,6 +119,7 @@ export const jobSuite: readonly ClientCase[] = [
     name: "jobs and presence refuse bad arguments at the call",
     run: async (client) => {
       const invalid = code("INVALID_ARGUMENT");
+      assert.throws(() => Reflect.apply(client.schedule, client, ["late", "0 3 * * *", () => {}, { timeZone: "UTC" }]), invalid);
       const work = (): void => {};
       for (const options of [null, { onReturn: "no" }, { onError: 1 }, { restartDelayMs: -1 }, { timeoutMs: 1 }])
         assert.throws(() => client.singleton("unfit", options as never, work), invalid);

@@ -6,6 +6,7 @@ import type { Collection, CollectionOptions, CollectionView, Item, ItemWatch } f
 import type { CallOptions, KeyValue, PutOptions, PutResult, ReadOptions, Scan } from "../../kv.ts";
 import type { DeleteOp, PutOp } from "../../transaction.ts";
 import type { WatchOptions } from "../../watch.ts";
+import { isLockKey } from "../locks/candidates.ts";
 import type { Scope } from "../scope.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { DocumentView } from "./document-view.ts";
@@ -30,7 +31,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   constructor(client: Client, scope: Scope, name: string, options: CollectionOptions<In, Out>) {
     this.name = checkText(name, "name");
-    if (options === undefined) throw invalidArgument("options", "it must be an object with a schema");
+    if (options === undefined || "~standard" in Object(options)) throw invalidArgument("options", "it must be an object such as { schema }");
     checkOptions(options, KNOWN, "options");
     this.#client = client;
     this.#scope = scope;
@@ -89,7 +90,11 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   }
 
   async *#items(scan: Scan): AsyncGenerator<Item<Out>, void> {
-    for await (const kv of scan) yield await this.#documents.item(kv);
+    for await (const kv of scan) {
+      // A lock that is named after a document has its keys among the documents.
+      if (isLockKey(kv) && "issues" in (await this.#documents.read(kv))) continue;
+      yield await this.#documents.item(kv);
+    }
   }
 
   watch(options?: WatchOptions): ItemWatch<Out> {

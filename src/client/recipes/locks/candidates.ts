@@ -22,8 +22,16 @@ export function suffixOf(name: string, { keyBytes }: Pick<KeyMeta, "keyBytes">):
 
 /** Tells whether a key below NAME/ is named after its own lease. */
 export function isCandidate(name: string, kv: KeyMeta): boolean {
+  return isNamedAfterLease(suffixOf(name, kv), kv);
+}
+
+/** Tells whether a key is a candidate of any name. */
+export function isLockKey(kv: KeyMeta): boolean {
+  return kv.lease !== undefined && isNamedAfterLease(Buffer.from(kv.keyBytes).toString("latin1").split("/").at(-1)!, kv);
+}
+
+function isNamedAfterLease(suffix: string, kv: KeyMeta): boolean {
   if (kv.lease === undefined) return false;
-  const suffix = suffixOf(name, kv);
   if (suffix.padStart(16, "0") === kv.lease.padStart(16, "0")) return true;
   // Go prints a negative id with its sign. The elections of npm's etcd3 print decimal digits.
   const id = BigInt.asIntN(64, BigInt(`0x${kv.lease}`));
