@@ -60,6 +60,18 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       }
     });
 
+    test(`a view opens while other keys are written: ${version}`, async (context) => {
+      const client = await connected(context, { endpoints: (await start(context)).addresses, ...PATIENT });
+      const stop = new AbortController();
+      const writers = Array.from({ length: 20 }, async () => {
+        while (!stop.signal.aborted) await client.put("other", "");
+      });
+      const views = await Promise.allSettled(Array.from({ length: 100 }, () => client.view("quiet", { timeoutMs: 10_000 })));
+      stop.abort();
+      await Promise.all(writers);
+      assert.equal(views.filter(({ status }) => status === "rejected").length, 0);
+    });
+
     test(`what etcd cannot do is refused, and its special keys mean nothing special: ${version}`, async (context) => {
       const client = await connected(context, (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!);
       const { revision } = await client.put("a", "1");

@@ -9,7 +9,7 @@
 import { asEngineError, EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
 import type { Timer } from "../../../host/clock.ts";
 import { toTargetInterval } from "../../calls/arguments.ts";
-import { checkNumber, checkOptions, checkSignal, checkTimeout, followSignal } from "../../checks.ts";
+import { checkNumber, checkOptions, checkSignal, checkTimeout, followSignal, isKey } from "../../checks.ts";
 import type { CallOptions, KeyValue, Revision, Target } from "../../kv.ts";
 import type { ViewChange } from "../../view.ts";
 import type { Watch, WatchEvent } from "../../watch.ts";
@@ -36,12 +36,12 @@ export class FollowedRange {
   /** Rises whenever the content of the copy changes. */
   steps = 0;
   readonly #scope: Scope;
-  readonly #watch: Watch;
   readonly #firstKey: Uint8Array;
   readonly #ending = new Ending();
   readonly #readers = new Set<ChangeReader>();
   /** The calls of at() that wait, each with its revision. */
   readonly #waiters = new Map<() => void, Revision>();
+  #watch: Watch | undefined;
   #confirmedAt = 0;
   #confirmTimer: Timer | undefined;
   #progressTimer: Timer | undefined;
@@ -52,8 +52,12 @@ export class FollowedRange {
     const followed = new FollowedRange(scope, target);
     try {
       scope.own(followed);
-      followed.#follow(prepare).catch((error: unknown) => followed.#end(() => asEngineError(error)));
-      await followed.#confirm(options);
+      // The watch begins after the first answer, so that its reset is new enough. Otherwise the view
+      // would need progress to open, which an old etcd cannot tell.
+      const watched = isKey(target) ? followed.#firstKey : { ...target };
+      await followed.#confirm(options, () => {
+        followed.#follow(watched, prepare).catch((error: unknown) => followed.#end(() => asEngineError(error)));
+      });
       return followed;
     } catch (error) {
       await followed.close();
@@ -64,8 +68,7 @@ export class FollowedRange {
   private constructor(scope: Scope, target: Target) {
     const { start } = toTargetInterval(target);
     this.#scope = scope;
-    this.#firstKey = start.length === 0 ? Uint8Array.of(0) : start;
-    this.#watch = scope.client.watch(target, { initial: true, onGap: "reset" });
+    this.#firstKey = start.length === 0 ? Uint8Array.of(0) : new Uint8Array(start);
   }
 
   stalenessMs(): number {
@@ -114,7 +117,7 @@ export class FollowedRange {
 
   close(): Promise<void> {
     this.#end(() => closedError("the view"));
-    return this.#watch.close();
+    return this.#watch?.close() ?? Promise.resolve();
   }
 
   #end(makeReason: () => EngineError): void {
@@ -130,7 +133,9 @@ export class FollowedRange {
     throw new EngineError("OVERLOADED", `${READERS_MAX} callers wait for this view already`, details);
   }
 
-  async #follow(prepare: Prepare | undefined): Promise<void> {
+  async #follow(target: Target, prepare: Prepare | undefined): Promise<void> {
+    if (this.#ending.isOver()) return;
+    this.#watch = this.#scope.client.watch(target, { initial: true, onGap: "reset" });
     let events: WatchEvent[] = [];
     for await (const batch of this.#watch) {
       if (batch.kind === "progress") {
@@ -169,16 +174,17 @@ export class FollowedRange {
   #askProgress(): void {
     this.#progressTimer?.cancel();
     if (this.#waiters.size === 0 || this.#ending.isOver()) return;
-    this.#watch.requestProgress().catch(() => {}); // The loop over the watch gets its errors.
+    this.#watch?.requestProgress().catch(() => {}); // The loop over the watch gets its errors.
     this.#progressTimer = this.#scope.host.clock.setTimer(PROGRESS_MS, () => this.#askProgress());
   }
 
-  async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions): Promise<void> {
+  async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions, onAnswered?: () => void): Promise<void> {
     const askedAt = this.#elapsedNow();
     try {
       // This transaction is linearizable whatever the client's default is, and returns no value.
       const compare = [{ key: this.#firstKey, version: 0 }];
       const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
+      onAnswered?.();
       await this.at(revision, { signal, timeoutMs: Math.max(0, timeoutMs - (this.#elapsedNow() - askedAt)) });
       this.#confirmedAt = askedAt;
     } finally {
