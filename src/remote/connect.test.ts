@@ -233,6 +233,12 @@ test("a server whose answers make no sense fails calls, and not the process", as
     await assert.rejects(client.get("k"), (error) => EngineError.is(error) && error.code !== "CLOSED", kind);
     await client.close();
   }
+  // This object throws when it is used as a text or as a number.
+  const odd = { toString: 0 };
+  for (const field of ["memberId", "ready", "featureLevel", "name", "messageBytesMax", "leaderlessMs"]) {
+    fieldsFor = () => JSON.stringify(JSON.parse(greeting.fields), (name, value: unknown) => (name === field ? odd : value));
+    await assert.rejects(connect({ endpoints, connectTimeoutMs: 100 }), { code: "UNAVAILABLE" }, field);
+  }
   fieldsFor = () => "null";
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 50 }), { code: "UNAVAILABLE" });
 });

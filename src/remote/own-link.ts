@@ -89,7 +89,9 @@ class OwnLink implements MemberLink, CallStreamListener {
       this.revision = Math.max(this.revision, message.revision);
       if (answer.kind === "hello" || answer.kind === "status") this.status = checkedStatus(answer.status);
       if (answer.kind === "hello") {
-        this.limits = { ...answer.limits };
+        const { messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin } = answer.limits;
+        this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
+        demandAll("number", [...Object.values(this.limits), answer.leaderlessMs]);
         this.leaderlessMs = answer.leaderlessMs;
         this.#onGreeted();
       } else if (answer.kind !== "pong") this.#output.answer(answer);
@@ -108,9 +110,18 @@ function checkedStatus(status: NodeStatus): NodeStatus {
   const { state, members } = status;
   if (typeof state.kind !== "string" || state.kind === "failed" || (state.kind === "full" && typeof state.error.message !== "string"))
     throw new TypeError("its state is not that of a member that serves");
-  if (!members.members.every(({ clientAddresses }) => clientAddresses.every((address) => typeof address === "string")))
-    throw new TypeError("an address is no text");
+  demandAll("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
+  demandAll("number", [status.term, members.index, members.featureLevel]);
+  demandAll("boolean", [status.ready]);
+  members.members.forEach(({ id, name, role, clientAddresses }) => {
+    demandAll("string", [id, name, role]);
+    demandAll("string", clientAddresses);
+  });
   return status;
+}
+
+function demandAll(type: "string" | "number" | "boolean", values: readonly unknown[]): void {
+  if (!values.every((value) => typeof value === type)) throw new TypeError(`a field is no ${type}`);
 }
 
 function waitMsOf({ timeoutMs }: { readonly timeoutMs: number }): number {
