@@ -293,7 +293,7 @@ export class Router implements LinkUser {
       this.#session.forget();
       this.#watches.clear();
       const error = noEndpoint("the cluster was restored while the call was under way");
-      for (const routed of this.#waitingChanges) if (routed.isInDoubt) this.#fail(routed, error);
+      for (const routed of this.#waitingChanges) if (routed.isInDoubt || routed.numbers !== undefined) this.#fail(routed, error);
     }
     for (const watch of this.#watches.values()) watch.open(link, this.revision);
     this.#listener.onLink(link, isRestored);
