@@ -37,6 +37,9 @@ export const MEMBERS_LEVEL = 2;
 /** From this level on there are increments, and several times to live in one transaction. */
 export const COUNTERS_LEVEL = 2;
 
+/** From this level on, the sessions of remote clients leave room for those of members. */
+export const CLIENTS_LEVEL = 2;
+
 /** The highest level that this program knows. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
 

@@ -11,7 +11,7 @@ import * as command from "../../core/kv/commands/command.ts";
 import { checkTxn } from "../../core/kv/commands/txn-check.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
-import { withShortBounds } from "../../core/kv/limits.ts";
+import { CLIENT_SESSION_PLACE, withShortBounds } from "../../core/kv/limits.ts";
 import { ReadReader, READS_MAX } from "../../core/kv/reads/point-reads.ts";
 import { limitOf, type RefusalCode } from "../../core/kv/refusals.ts";
 import { canonicalLease } from "../../core/kv/table/lease-id.ts";
@@ -23,14 +23,7 @@ import { areDialable } from "../../host/address.ts";
 import type { CallId, ToNode } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
-import {
-  CLIENT_SESSION,
-  CLIENT_SESSION_PLACE,
-  STREAM_WAIT_MS_MAX,
-  WIRE_CONSISTENCIES,
-  WIRE_FILTERS,
-  type MemberLimits,
-} from "./protocol.ts";
+import { CLIENT_SESSION, STREAM_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "./protocol.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 /** A call that gets exactly one answer. */

@@ -9,13 +9,8 @@ import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
 export const STREAM_CALLS_MAX = 1_024;
 /** A member waits at most this long for one request. A client that has more time asks again. */
 export const STREAM_WAIT_MS_MAX = 60_000;
-/** With this window, the log has room for the sessions of about 4,000 clients. */
+/** With this window, the log has room for the sessions of about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
-/**
- * The id of a session ends with the place of the command that opened it. Members open theirs at
- * place 0, and clients at this place. So no client can disturb the numbered writes of a member.
- */
-export const CLIENT_SESSION_PLACE = 1;
 /** Each message of a watch costs this much credit, besides its packed bytes. */
 export const WATCHED_CREDIT_BYTES = 64;
 

@@ -85,6 +85,15 @@ export const SESSION_WINDOW_MAX = 65_536;
 /** The bound on the windows of all sessions together. */
 export const SESSION_SLOTS_MAX = 4_194_304;
 
+/**
+ * The id of a session ends with the place of the command that opened it. Members open theirs at
+ * place 0, and clients at this place. So no client can disturb the numbered writes of a member.
+ */
+export const CLIENT_SESSION_PLACE = 1;
+
+/** A client gets a session only within this share of both bounds. The rest is kept for members. */
+export const CLIENT_SESSIONS_SHARE = 0.75;
+
 /** The shortest time that a session may be set to last without use. */
 export const SESSION_LIFE_MS_MIN = 1_000;
 

@@ -3,9 +3,10 @@
  * wherever it is sent (core/kv/state/session-table.ts, thesis 6.3). Unlike the session of a node,
  * it makes a write wait for its number: a client cannot see in the log what has become of a write.
  */
-import { CLIENT_SESSION, CLIENT_SESSION_PLACE } from "../../api/remote/protocol.ts";
+import { CLIENT_SESSION } from "../../api/remote/protocol.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
+import { CLIENT_SESSION_PLACE } from "../../core/kv/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { OwnWrite } from "../../node/context/replicated-state.ts";

@@ -13,7 +13,8 @@
  * result. Applying may pause inside a command after any number of records. Readers see only whole
  * revisions.
  */
-import { EXPIRED_KEYS_MAX } from "../limits.ts";
+import { CLIENTS_LEVEL } from "../../levels.ts";
+import { CLIENT_SESSION_PLACE, CLIENT_SESSIONS_SHARE, EXPIRED_KEYS_MAX } from "../limits.ts";
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
 import { ByteWriter, equalBytes } from "../../bytes.ts";
@@ -758,7 +759,8 @@ export class KvMachine {
   #openSession(entry: MachineEntry, command: number, bounds: { readonly window: number; readonly lifeMs: number }): void {
     if (!areSessionBounds(bounds)) return this.#refuse("malformed", undefined);
     const { high, low } = wordsOfCommand(entry.index, command);
-    const full = this.data.sessions.open({ high, low, ...bounds }, this.#clock);
+    const share = command === CLIENT_SESSION_PLACE && entry.featureLevel >= CLIENTS_LEVEL ? CLIENT_SESSIONS_SHARE : 1;
+    const full = this.data.sessions.open({ high, low, ...bounds }, this.#clock, share);
     if (full !== undefined) this.#refuse(full, undefined);
     else if (this.#wantResults) this.#resultWriter.sessionOpened(this.#currentRevision, high, low);
   }

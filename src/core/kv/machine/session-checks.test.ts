@@ -401,3 +401,25 @@ test("sessions without a valid checksum are refused, or make a state that can be
   );
   assert(restoredAnyway > 0);
 });
+
+test("from level 2 on, clients that take all the sessions they can get leave room for those of members", () => {
+  for (const [featureLevel, window] of [1, 2].flatMap((level) => [[level, 1] as const, [level, 2_048] as const])) {
+    const machine = new KvMachine({ table: createSimpleTable() });
+    const opens = (owner: "client" | "member"): boolean => {
+      const batch = new CommandBatch(256);
+      if (owner === "client") batch.closeSession({ high: 0, low: 1 });
+      batch.openSession({ window: owner === "client" ? window : 16_384, lifeMs: 10_000 });
+      const { count } = batch;
+      const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
+      machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel, commands, count }, true);
+      while (!machine.step(1));
+      const results = new ResultReader(machine.results());
+      for (let at = 0; at < count; at++) assert(results.next());
+      return results.session !== undefined;
+    };
+    let clients = 0;
+    while (opens("client")) clients++;
+    assert.ok(clients > 1_000);
+    for (let members = 0; members < 64; members++) assert.equal(opens("member"), featureLevel === 2);
+  }
+});

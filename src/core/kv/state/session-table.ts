@@ -110,13 +110,17 @@ export class SessionTable {
     return this.#answersUsed;
   }
 
-  /** Opens a session, or returns why it is refused. The id, in two words, must be new. */
+  /**
+   * Opens a session, or returns why it is refused. The id, in two words, must be new. With this
+   * session, the table may fill `share` of its bounds.
+   */
   open(
     { high, low, window, lifeMs }: { readonly high: number; readonly low: number; readonly window: number; readonly lifeMs: number },
     clockMs: number,
+    share = 1,
   ): "sessionsMax" | "sessionSlotsMax" | undefined {
-    if (this.#all.size >= SESSIONS_MAX) return "sessionsMax";
-    if (this.#slotsUsed + window > SESSION_SLOTS_MAX) return "sessionSlotsMax";
+    if (this.#all.size >= SESSIONS_MAX * share) return "sessionsMax";
+    if (this.#slotsUsed + window > SESSION_SLOTS_MAX * share) return "sessionSlotsMax";
     this.#add({ high, low, window, lifeMs, dueMs: dueAfter(clockMs, lifeMs), acked: 0 });
     return undefined;
   }
