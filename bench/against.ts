@@ -62,12 +62,19 @@ function homeFor(checkout: string, directoryPrefix: string): string {
   cpSync(new URL(".", import.meta.url), home, { recursive: true });
   mkdirSync(path.join(home, "node_modules"));
   symlinkSync(path.resolve(checkout), path.join(home, "node_modules/d-engine"));
-  writeFileSync(path.join(home, "package.json"), JSON.stringify({ type: "module", imports: { "#process-cluster": "./cluster.js" } }));
+  writeFileSync(
+    path.join(home, "package.json"),
+    JSON.stringify({ type: "module", imports: { "#process-cluster": "./cluster.js" } }),
+  );
   writeFileSync(path.join(home, "cluster.js"), `export * from ${JSON.stringify(import.meta.resolve("#process-cluster"))};`);
   return `${pathToFileURL(home).href}/`;
 }
 
-async function compare({ directoryPrefix, quick, print }: Setting, checkouts: readonly string[], comparison: Comparison): Promise<void> {
+async function compare(
+  { directoryPrefix, quick, print }: Setting,
+  checkouts: readonly string[],
+  comparison: Comparison,
+): Promise<void> {
   const { nodes, mode, loads } = comparison;
   const homes = [import.meta.url, ...checkouts.map((checkout) => homeFor(checkout, directoryPrefix))];
   const rows = Object.entries(loads).map(([name, load]) => ({ name, load, rounds: [] as (readonly Measured[])[] }));

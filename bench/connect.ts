@@ -38,7 +38,9 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
       const [ownUs, otherUs] = ([0, 1] as const).map((side) => round(median(pairs.map((pair) => pair[side]))));
       print(`  ${name}: connect() ${ownUs} us, etcd3 ${otherUs} us`);
       const shares = pairs.map(([one, beside]) => (100 * one) / beside);
-      goals.push(summarize(`connect(): processor time of a ${name}`, shares, { unit: "% of etcd3", required: 25, bound: "most" }));
+      goals.push(
+        summarize(`connect(): processor time of a ${name}`, shares, { unit: "% of etcd3", required: 25, bound: "most" }),
+      );
     }
   } finally {
     for (const end of endings) await end();
@@ -48,7 +50,9 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
 /** Counts all threads of this process, and its time in the kernel. */
 async function microsecondsOf(call: Call, quick: boolean): Promise<number> {
   const load = { clients: CALLERS, seconds: quick ? 0.5 : 1.5 };
-  const { failures, cpuUs, operations } = await runLoad(load, (caller, count) => call(KEYS[keyIndex(caller, count, KEYS.length)]!));
+  const { failures, cpuUs, operations } = await runLoad(load, (caller, count) =>
+    call(KEYS[keyIndex(caller, count, KEYS.length)]!),
+  );
   if (failures > 0) throw new Error("calls have failed, so their cost means nothing");
   return cpuUs / operations;
 }

@@ -222,7 +222,9 @@ async function lead(ports: readonly number[]): Promise<void> {
         const key = (client: number, count: number): string => keys[keyIndex(client, count, request.keys)] ?? "";
         return runLoad(
           request,
-          request.operation === "put" ? (client, count) => put(key(client, count), value) : (client, count) => get(key(client, count)),
+          request.operation === "put"
+            ? (client, count) => put(key(client, count), value)
+            : (client, count) => get(key(client, count)),
         );
       }
       default:

@@ -14,7 +14,10 @@ export interface Floor {
 
 export async function startFloor(directory: string, keys: number): Promise<Floor> {
   const start = async (name: string, ...args: readonly string[]): Promise<Member> => {
-    const member = new NodeProcess<Request>(name, { program: new URL("floor-member.js", import.meta.url), args: [directory, ...args] });
+    const member = new NodeProcess<Request>(name, {
+      program: new URL("floor-member.js", import.meta.url),
+      args: [directory, ...args],
+    });
     await member.start();
     return member;
   };

@@ -50,7 +50,9 @@ export async function withoutLeader({ directoryPrefix, quick, print, goals }: Se
   print(`\nWithout a leader after kill -9, from the kill to the first acknowledged write, default settings, ${kills} trials`);
   print(`  median ${round(median(times))} ms, best ${round(Math.min(...times))} ms, worst ${round(Math.max(...times))} ms`);
   goals.push(summarize("without a leader after kill -9", times, { unit: "ms", required: 1_300, bound: "most" }));
-  goals.push(summarize("without a leader after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, bound: "most" }));
+  goals.push(
+    summarize("without a leader after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, bound: "most" }),
+  );
 }
 
 /** Restarts one member while callers write through the others. */

@@ -41,7 +41,8 @@ async function ownLocks({ quick, print, goals, directoryPrefix }: Setting, leade
     const theirs: number[] = [];
     for (let turn = 0; turn < (quick ? 5 : 7); turn++) {
       ours.push(rateOf(await leader.ask<LoadResult>({ kind: "ownLocks", ...load })));
-      if (etcd !== undefined) theirs.push(rateOf(await runLoad(load, async (at) => (await etcd.lock(`own-${at}`).acquire()).release())));
+      if (etcd !== undefined)
+        theirs.push(rateOf(await runLoad(load, async (at) => (await etcd.lock(`own-${at}`).acquire()).release())));
     }
     print(`  ${CALLERS} callers with a lock each, acquire and release: ${round(median(ours.slice(2)))} per second`);
     if (etcd === undefined) return print("  there is no etcd on this machine to compare with");

@@ -113,7 +113,11 @@ function show(title: string, rows: readonly Row[]): void {
 const middle = (rows: readonly Row[]): Row => rows.toSorted((a, b) => a.perSecond - b.perSecond)[rows.length >> 1] as Row;
 
 /** Measures loads that have no floor. The first round of each does not count. */
-async function absolute(title: string, setup: { readonly nodes: 1 | 3; readonly mode: Mode }, loads: readonly Load[]): Promise<void> {
+async function absolute(
+  title: string,
+  setup: { readonly nodes: 1 | 3; readonly mode: Mode },
+  loads: readonly Load[],
+): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, ...setup, keys: KEYS });
   const rows: Row[] = [];
   for (const load of loads) {
@@ -155,15 +159,19 @@ async function pairs(
 }
 
 /** Returns the ratio of each pair. */
-const ratios = (rows: readonly Row[], beside: readonly Row[], of: (row: Row) => number = (row) => row.perSecond): readonly number[] =>
-  rows.map((row, i) => of(row) / of(beside[i]!));
+const ratios = (
+  rows: readonly Row[],
+  beside: readonly Row[],
+  of: (row: Row) => number = (row) => row.perSecond,
+): readonly number[] => rows.map((row, i) => of(row) / of(beside[i]!));
 
 async function besideFloor(): Promise<void> {
   const floorDirectory = mkdtempSync(path.join(directory, "floor-"));
   const floor = await startFloor(floorDirectory, KEYS);
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const rows: Row[] = [];
-  for (const { nodes } of [floor, cluster]) await measure(nodes, { keys: KEYS, operation: "put", clients: 1000, seconds: WARM_SECONDS });
+  for (const { nodes } of [floor, cluster])
+    await measure(nodes, { keys: KEYS, operation: "put", clients: 1000, seconds: WARM_SECONDS });
   for (const load of writes) {
     const { engine, floor: below } = await pairs(cluster, floor, load);
     rows.push(middle(below), middle(engine));
@@ -177,7 +185,9 @@ async function besideFloor(): Promise<void> {
       );
     } else {
       const required = load.clients === 100 ? 0.7 : 0.6;
-      goals.push(summarize(`${load.name}: of the floor's throughput`, ratios(engine, below), { unit: "x", required, bound: "least" }));
+      goals.push(
+        summarize(`${load.name}: of the floor's throughput`, ratios(engine, below), { unit: "x", required, bound: "least" }),
+      );
     }
     if (load.clients === 1000) {
       goals.push(
@@ -194,7 +204,11 @@ async function besideFloor(): Promise<void> {
       const { engine, floor: below } = await pairs(cluster, floor, load);
       rows.push(middle(below), middle(engine));
       goals.push(
-        summarize(`${load.name}: of the read floor's throughput`, ratios(engine, below), { unit: "x", required: 0.6, bound: "least" }),
+        summarize(`${load.name}: of the read floor's throughput`, ratios(engine, below), {
+          unit: "x",
+          required: 0.6,
+          bound: "least",
+        }),
       );
       const hop: number[] = [];
       for (const { perSecond } of engine) {
@@ -209,7 +223,11 @@ async function besideFloor(): Promise<void> {
           });
       }
       goals.push(
-        summarize("the same, over a floor whose callers have a thread of their own", hop, { unit: "x", required: 0.6, bound: "least" }),
+        summarize("the same, over a floor whose callers have a thread of their own", hop, {
+          unit: "x",
+          required: 0.6,
+          bound: "least",
+        }),
       );
       continue;
     }
@@ -346,7 +364,9 @@ async function backups(): Promise<void> {
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
   show(`${name}, backups (medians of ${PAIRS} rounds)`, [middle(plain), middle(backedUp)]);
-  goals.push(summarize(`${name}: p99 of writes beside a backup, of that without`, slowdowns, { unit: "x", required: 2, bound: "most" }));
+  goals.push(
+    summarize(`${name}: p99 of writes beside a backup, of that without`, slowdowns, { unit: "x", required: 2, bound: "most" }),
+  );
 }
 
 /** Returns the memory of a member's process, in MB. */
@@ -376,7 +396,9 @@ async function manyKeys(): Promise<void> {
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
   print(`\n${name}: ${round(loaded.residentMb)} MB resident once written, ${round(median(sizes))} MB opened again`);
   goals.push(summarize(`${name}: resident memory, opened again`, sizes, { unit: "MB", required: 600, bound: "most" }));
-  goals.push(summarize(`${name}: from open to the first linearizable read`, openings, { unit: "ms", required: 5_000, bound: "most" }));
+  goals.push(
+    summarize(`${name}: from open to the first linearizable read`, openings, { unit: "ms", required: 5_000, bound: "most" }),
+  );
 }
 
 /**
@@ -435,7 +457,9 @@ async function bigDeletion(): Promise<void> {
   );
   goals.push(summarize(`${name}: elections`, [now.term - term], { unit: "", required: 0, bound: "most" }));
   const p99Ms = Math.max(...results.map(({ p99Us }) => p99Us / 1000));
-  goals.push(summarize(`${name}: p99 of eventual reads, of the slowest member`, [p99Ms], { unit: "ms", required: 50, bound: "most" }));
+  goals.push(
+    summarize(`${name}: p99 of eventual reads, of the slowest member`, [p99Ms], { unit: "ms", required: 50, bound: "most" }),
+  );
 }
 
 const sections: Readonly<Record<string, () => Promise<void>>> = {

@@ -62,7 +62,9 @@ async function answer(request: Request): Promise<unknown> {
       const step = Math.min(FILL_STEP, Math.ceil(FILL_BYTES / filling.length));
       for (let at = 0; at < request.keys; at += step) {
         const count = Math.min(step, request.keys - at);
-        await Promise.all(Array.from({ length: count }, (_, i) => engine.put(makeKey(at + i), filling, { timeoutMs: FILL_MS_MAX })));
+        await Promise.all(
+          Array.from({ length: count }, (_, i) => engine.put(makeKey(at + i), filling, { timeoutMs: FILL_MS_MAX })),
+        );
       }
       return {};
     }

@@ -35,7 +35,8 @@ export function summarize(name: string, values: readonly number[], goal: Pick<Go
   return { name, median: median(values), low: Math.min(...values), high: Math.max(...values), ...goal };
 }
 
-export const isReached = (goal: Goal): boolean => (goal.bound === "least" ? goal.median >= goal.required : goal.median <= goal.required);
+export const isReached = (goal: Goal): boolean =>
+  goal.bound === "least" ? goal.median >= goal.required : goal.median <= goal.required;
 
 /**
  * Rounds to three significant digits if the number is below 100, and to a whole number otherwise.
@@ -51,7 +52,9 @@ function table(header: readonly string[], rows: readonly (readonly string[])[]):
   const widths = header.map((title, i) => Math.max(title.length, ...rows.map((row) => row[i]?.length ?? 0)));
   const line = (cells: readonly string[]): string =>
     cells.map((cell, i) => (i === 0 ? cell.padEnd(widths[i] ?? 0) : cell.padStart(widths[i] ?? 0))).join("  ");
-  return [line(header), line(widths.map((width) => "-".repeat(width))), ...rows.map(line)].map((each) => `  ${each.trimEnd()}\n`).join("");
+  return [line(header), line(widths.map((width) => "-".repeat(width))), ...rows.map(line)]
+    .map((each) => `  ${each.trimEnd()}\n`)
+    .join("");
 }
 
 export function rowsTable(rows: readonly Row[]): string {

@@ -37,7 +37,9 @@ console.log("the leader is closed");
 
 const [one, other] = others as [RaftNode, RaftNode];
 const receipts = await Promise.all([
-  ...Array.from({ length: 5 }, (_, i) => order(i % 2 === 0 ? one : other, { kind: "transfer", from: "ann", to: "bob", amount: 10 })),
+  ...Array.from({ length: 5 }, (_, i) =>
+    order(i % 2 === 0 ? one : other, { kind: "transfer", from: "ann", to: "bob", amount: 10 }),
+  ),
   order(one, { kind: "transfer", from: "nobody", to: "bob", amount: 10 }),
 ]);
 const refused = receipts.filter(({ done }) => !done).length;

@@ -35,7 +35,14 @@ const entries = {
 export function bundle(root) {
   // esbuild is loaded only here, because this module is read before anything is installed.
   const { buildSync } = createRequire(import.meta.url)("esbuild");
-  const common = { absWorkingDir: root, bundle: true, platform: "node", target: "node20", legalComments: "none", logLevel: "silent" };
+  const common = {
+    absWorkingDir: root,
+    bundle: true,
+    platform: "node",
+    target: "node20",
+    legalComments: "none",
+    logLevel: "silent",
+  };
   try {
     const { metafile } = buildSync({
       ...common,
@@ -48,7 +55,8 @@ export function bundle(root) {
       banner: { js: 'import { createRequire } from "node:module";\nconst require = createRequire(import.meta.url);' },
       metafile: true,
     });
-    for (const [output, { inputs }] of Object.entries(metafile.outputs)) appendFileSync(path.join(root, output), licenses(root, inputs));
+    for (const [output, { inputs }] of Object.entries(metafile.outputs))
+      appendFileSync(path.join(root, output), licenses(root, inputs));
     // All entries share one bundle, because a program may open something with one entry and pass it
     // to another. Each entry runs when it is first used.
     const parts = Object.entries(entries).map(([name, file]) => `get ${name}() { return require("${file}"); }`);
@@ -59,7 +67,9 @@ export function bundle(root) {
       packages: "external",
       format: "cjs",
       define: { "import.meta.url": "moduleUrl" },
-      banner: { js: 'const moduleUrl = require("node:url").pathToFileURL(require("node:path").join(__dirname, "../index.js")).href;' },
+      banner: {
+        js: 'const moduleUrl = require("node:url").pathToFileURL(require("node:path").join(__dirname, "../index.js")).href;',
+      },
     });
     for (const name of Object.keys(entries))
       writeFileSync(path.join(root, `dist/commonjs/${name}.cjs`), `module.exports = require("./package.cjs").${name};\n`);

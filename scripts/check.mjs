@@ -10,7 +10,12 @@ import { compile, root } from "./prepare.mjs";
 const tool = (packagePath) => [process.execPath, path.join(root, "node_modules", packagePath)];
 
 function run([command, ...args], options = {}) {
-  const { status, stdout, stderr, error } = spawnSync(command, args, { cwd: root, encoding: "utf8", maxBuffer: 64 << 20, ...options });
+  const { status, stdout, stderr, error } = spawnSync(command, args, {
+    cwd: root,
+    encoding: "utf8",
+    maxBuffer: 64 << 20,
+    ...options,
+  });
   return { passed: status === 0, output: `${stdout ?? ""}${stderr ?? ""}${error === undefined ? "" : String(error)}` };
 }
 
@@ -21,7 +26,9 @@ function run([command, ...args], options = {}) {
 function checkPackage() {
   const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-package-"));
   try {
-    const packed = run(["npm", "pack", "--ignore-scripts", "--pack-destination", directory], { shell: process.platform === "win32" });
+    const packed = run(["npm", "pack", "--ignore-scripts", "--pack-destination", directory], {
+      shell: process.platform === "win32",
+    });
     const tarball = readdirSync(directory).find((name) => name.endsWith(".tgz"));
     if (!packed.passed || tarball === undefined) return packed;
     const file = path.join(directory, tarball);

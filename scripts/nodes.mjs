@@ -31,7 +31,10 @@ export function testOnOtherNodes(args) {
         process.stdout.write(`Node ${version}: skipped, ${packageName}@${version} cannot be installed here\n`);
         continue;
       }
-      const { status } = spawnSync(binary, [path.join(root, "scripts/run.mjs"), "test", ...filters], { cwd: root, stdio: "inherit" });
+      const { status } = spawnSync(binary, [path.join(root, "scripts/run.mjs"), "test", ...filters], {
+        cwd: root,
+        stdio: "inherit",
+      });
       if (status !== 0) failed += 1;
     }
   } finally {

@@ -38,7 +38,9 @@ const programs = {
 async function main(command, args) {
   if (
     command === undefined ||
-    !["start", "demo", "build", "test", "check", "sim", "chaos", "bench", "bench:rpc", "bench:etcd", "trials", "nodes"].includes(command)
+    !["start", "demo", "build", "test", "check", "sim", "chaos", "bench", "bench:rpc", "bench:etcd", "trials", "nodes"].includes(
+      command,
+    )
   ) {
     process.stderr.write(usage);
     return 2;

@@ -35,7 +35,8 @@ function typeOf(field) {
   const isOptional = field.options?.proto3_optional === true;
   const label = field.repeated ? "repeated " : isOptional ? "optional " : "";
   const { resolvedType } = field;
-  if (resolvedType !== null) return `${label}${resolvedType instanceof protobuf.Enum ? "enum" : "message"} ${nameOf(resolvedType)}`;
+  if (resolvedType !== null)
+    return `${label}${resolvedType instanceof protobuf.Enum ? "enum" : "message"} ${nameOf(resolvedType)}`;
   return `${label}${field.type}${field.options?.jstype === "JS_STRING" ? " id" : ""}`;
 }
 

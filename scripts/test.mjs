@@ -44,7 +44,9 @@ async function runFiles(files, concurrency, totals, minutesMax = FILE_MINUTES_MA
       // If a test fails, the tests and the file around it fail, too. Only the inner failure is
       // printed.
       if (data.details?.error?.failureType === "subtestsFailed" || (isFile && counts.failed > 0)) return;
-      process.stdout.write(`\nFAILED ${name(file)}: ${isFile ? "(the file itself)" : data.name}\n${describe(data.details?.error)}\n\n`);
+      process.stdout.write(
+        `\nFAILED ${name(file)}: ${isFile ? "(the file itself)" : data.name}\n${describe(data.details?.error)}\n\n`,
+      );
       totals.failures.push(`${name(file)}: ${isFile ? "(the file itself)" : data.name}`);
     } else if (isFile || isSuite) return;
     if (outcome === "passed" && (data.skip !== undefined || data.todo !== undefined)) {
@@ -109,7 +111,8 @@ export async function test(filters, { concurrency }) {
     process.stdout.write("no test was found\n");
     totals.failed += 1;
   }
-  if (totals.failures.length > 0) process.stdout.write(`\nfailed:\n${totals.failures.map((failure) => `  ${String(failure)}\n`).join("")}`);
+  if (totals.failures.length > 0)
+    process.stdout.write(`\nfailed:\n${totals.failures.map((failure) => `  ${String(failure)}\n`).join("")}`);
   if (totals.skipped > 0) process.stdout.write(`${totals.skipped} skipped\n`);
   process.stdout.write(`${totals.passed} passed, ${totals.failed} failed\n`);
   return totals.failed === 0 ? 0 : 1;

@@ -155,8 +155,13 @@ export function invalidArgument(argument: string, reason: string): EngineError<"
 
 /** `key` is empty if it is not known. The message tells the first three issues. */
 export function invalidValue(key: string, issues: readonly ValueIssue[]): EngineError<"INVALID_VALUE"> {
-  const told = issues.slice(0, 3).map(({ message, path = [] }) => (path.length > 0 ? `${path.map(String).join(".")}: ` : "") + message);
-  return new EngineError("INVALID_VALUE", `the value of ${key === "" ? "a key" : key} is invalid: ${told.join("; ")}`, { key, issues });
+  const told = issues
+    .slice(0, 3)
+    .map(({ message, path = [] }) => (path.length > 0 ? `${path.map(String).join(".")}: ` : "") + message);
+  return new EngineError("INVALID_VALUE", `the value of ${key === "" ? "a key" : key} is invalid: ${told.join("; ")}`, {
+    key,
+    issues,
+  });
 }
 
 /**

@@ -86,6 +86,14 @@ export type {
 } from "./client/job.ts";
 export { type Watch, type WatchBatch, type WatchEvent, type WatchOptions } from "./client/watch.ts";
 export type { LiveCopy, View, ViewChange } from "./client/view.ts";
-export type { Collection, CollectionOptions, CollectionView, DocumentSchema, Item, ItemEvent, ItemWatch } from "./client/collection.ts";
+export type {
+  Collection,
+  CollectionOptions,
+  CollectionView,
+  DocumentSchema,
+  Item,
+  ItemEvent,
+  ItemWatch,
+} from "./client/collection.ts";
 export { EngineError } from "./errors.ts";
 export type { AnyEngineError, ErrorCode, ErrorDetails, ValueIssue } from "./errors.ts";

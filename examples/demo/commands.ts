@@ -45,7 +45,8 @@ export class Commands {
   #node(): DemoNode {
     const { running } = this.#cluster;
     const node = running[(this.#turn += 1) % running.length];
-    if (node === undefined) throw new OrderFailure({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node runs; start one" });
+    if (node === undefined)
+      throw new OrderFailure({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node runs; start one" });
     return node;
   }
 
@@ -127,7 +128,9 @@ export class Commands {
         print(`${node.name} is dead; ${running.join(" and ") || "nobody"} still ${running.length > 1 ? "run" : "runs"}`);
         const watches = this.#watches.get(node.name) ?? 0;
         if (watches > 0)
-          print(`${watches === 1 ? "its watch has" : `its ${watches} watches have`} ended with it: watch again, on one that runs`);
+          print(
+            `${watches === 1 ? "its watch has" : `its ${watches} watches have`} ended with it: watch again, on one that runs`,
+          );
         this.#watches.delete(node.name);
         if (this.#cluster.running.length >= 2) {
           const leader = await this.#cluster.leader();

@@ -22,7 +22,9 @@ async function printWatch(prefix: string): Promise<{ readonly revision: number }
         if (batch.kind !== "events") continue;
         for (const event of batch.events) {
           const what =
-            event.kind === "put" ? `put ${event.kv.key} = ${event.kv.text()}` : `delete ${event.key} (${event.cause ?? "request"})`;
+            event.kind === "put"
+              ? `put ${event.kv.key} = ${event.kv.text()}`
+              : `delete ${event.key} (${event.cause ?? "request"})`;
           tell(`${what}, revision ${batch.revision}`);
         }
       }

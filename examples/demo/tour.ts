@@ -86,14 +86,28 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
       value: ["blue", "100", "safe"][i] ?? "",
     });
   }
-  const won = await watcher.ask<Answers["compareAndSwap"]>({ kind: "compareAndSwap", key: "config/limit", expected: "100", value: "200" });
-  const lost = await watcher.ask<Answers["compareAndSwap"]>({ kind: "compareAndSwap", key: "config/limit", expected: "100", value: "300" });
+  const won = await watcher.ask<Answers["compareAndSwap"]>({
+    kind: "compareAndSwap",
+    key: "config/limit",
+    expected: "100",
+    value: "200",
+  });
+  const lost = await watcher.ask<Answers["compareAndSwap"]>({
+    kind: "compareAndSwap",
+    key: "config/limit",
+    expected: "100",
+    value: "300",
+  });
   await first.ask<Answers["delete"]>({ kind: "delete", key: "config/mode" });
   await new Promise((resolve) => setTimeout(resolve, 100));
-  print(`Two wanted to change config/limit from 100: the first ${won ? "did" : "failed"}, the second ${lost ? "did too" : "was refused"}.`);
+  print(
+    `Two wanted to change config/limit from 100: the first ${won ? "did" : "failed"}, the second ${lost ? "did too" : "was refused"}.`,
+  );
   print("");
 
-  print("Now a writer writes one key after the other, through all nodes in turn. In the middle of it the leader is killed (kill -9).");
+  print(
+    "Now a writer writes one key after the other, through all nodes in turn. In the middle of it the leader is killed (kill -9).",
+  );
   const writer = new Writer(cluster);
   await writer.until(150);
   const before = writer.acknowledged.size;
@@ -116,7 +130,9 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
   let missing = 0;
   for (const node of cluster.nodes) missing += await missingOn(node, writer.acknowledged);
   const unknown =
-    writer.unknown.size === 0 ? "" : ` (of ${writer.unknown.size} more the outcome was not told: the one that was asked had died)`;
+    writer.unknown.size === 0
+      ? ""
+      : ` (of ${writer.unknown.size} more the outcome was not told: the one that was asked had died)`;
   print(
     `${writer.acknowledged.size} writes were acknowledged${unknown}. Read back from each of the three nodes: ${missing === 0 ? "nothing is missing" : `${missing} ARE MISSING`}.`,
   );

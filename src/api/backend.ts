@@ -170,7 +170,11 @@ export class Backend {
     const source: PageSource = {
       page: (order) => {
         const isFirst = pin === 0;
-        const freshness = { consistency: isFirst ? consistency : "eventual", minRevision: 0, timeoutMs: REQUEST_TIMEOUT_MS } as const;
+        const freshness = {
+          consistency: isFirst ? consistency : "eventual",
+          minRevision: 0,
+          timeoutMs: REQUEST_TIMEOUT_MS,
+        } as const;
         const { call, reply } = calls.range({ ...order, ...freshness, pin: isFirst, pinned: pin });
         if (isFirst) pin = call;
         return reply;

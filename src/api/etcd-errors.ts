@@ -109,7 +109,8 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
         const text = `etcdserver: the answer exceeds ${error.details.max} bytes: set a limit, or use RangeStream`;
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, text);
       }
-      if (error.details.limit === "answerBytes") return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
+      if (error.details.limit === "answerBytes")
+        return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
       return etcdError("tooManyRequests");
     case "NO_SPACE":
       return etcdError("noSpace");

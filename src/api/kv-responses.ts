@@ -93,11 +93,25 @@ function writeId(buffer: Uint8Array, start: number, tag: number, id: string): nu
 
 /** Returns the size of a mvccpb.KeyValue, without tag and length. */
 export function kvBytes(kv: UnpackedKv, withValue: boolean): number {
-  return sizeOf(kv.key.length, withValue ? kv.value.length : 0, kv.createRevision, kv.modRevision, kv.version, leaseBytes(kv.lease));
+  return sizeOf(
+    kv.key.length,
+    withValue ? kv.value.length : 0,
+    kv.createRevision,
+    kv.modRevision,
+    kv.version,
+    leaseBytes(kv.lease),
+  );
 }
 
 /** Writes a mvccpb.KeyValue with its tag. `bytes` is its size. Returns the offset after it. */
-export function writeProtoKv(buffer: Uint8Array, start: number, tag: number, kv: UnpackedKv, bytes: number, withValue: boolean): number {
+export function writeProtoKv(
+  buffer: Uint8Array,
+  start: number,
+  tag: number,
+  kv: UnpackedKv,
+  bytes: number,
+  withValue: boolean,
+): number {
   let at = start;
   buffer[at++] = tag;
   at = writeVarint(buffer, at, bytes);
@@ -207,7 +221,10 @@ export interface PackedRange {
 export function encodeRangeResponse(heads: Heads | undefined, range: PackedRange): Uint8Array {
   const { count, more, revision } = range;
   const size =
-    (heads?.size(revision) ?? 0) + packedBytes(range.kvs, range.returned) + (more ? 2 : 0) + (count > 0 ? 1 + varintBytes(count) : 0);
+    (heads?.size(revision) ?? 0) +
+    packedBytes(range.kvs, range.returned) +
+    (more ? 2 : 0) +
+    (count > 0 ? 1 + varintBytes(count) : 0);
   const buffer = Buffer.allocUnsafe(size);
   let at = heads?.write(buffer, 0, revision) ?? 0;
   at = writePacked(buffer, at, 0x12, range.kvs, range.returned);
@@ -332,7 +349,14 @@ export function protoKvBytes(view: DataView, offset: number): number {
 }
 
 /** Writes the packed kv at `offset` as a field with this tag, and returns the offset after it. */
-export function writePackedKv(buffer: Uint8Array, start: number, tag: number, kvs: Uint8Array, view: DataView, offset: number): number {
+export function writePackedKv(
+  buffer: Uint8Array,
+  start: number,
+  tag: number,
+  kvs: Uint8Array,
+  view: DataView,
+  offset: number,
+): number {
   buffer[start] = tag;
   const at = writeVarint(buffer, start + 1, protoKvBytes(view, offset));
   const keyAt = offset + KV_HEADER_BYTES;

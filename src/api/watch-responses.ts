@@ -55,7 +55,8 @@ export function batchAt(feed: WatchFeed, at: number, end: number): EventBatch | 
   for (; next < feed.head && (next < end || isAmid); next++) {
     const { watched } = feed.entry(next);
     bytes += watched.bytes.length;
-    isFull = watched.what !== "events" || (!isAmid && (watched.more || bytes > bytesMax || parts.length >= PORTION_REVISIONS_MAX));
+    isFull =
+      watched.what !== "events" || (!isAmid && (watched.more || bytes > bytesMax || parts.length >= PORTION_REVISIONS_MAX));
     if (isFull) break;
     parts.push(watched);
     isAmid = watched.more;

@@ -40,7 +40,11 @@ test("options may stand before, between and after the words, with = or a space, 
     ["-l", "5", "a", "b", "-prefix"],
   ]) {
     const line = parseCommandLine(SPEC, args);
-    assert.deepEqual([line.word("key"), line.word("end"), line.number("limit"), line.flag("prefix")], ["a", "b", 5, true], args.join(" "));
+    assert.deepEqual(
+      [line.word("key"), line.word("end"), line.number("limit"), line.flag("prefix")],
+      ["a", "b", 5, true],
+      args.join(" "),
+    );
   }
 });
 

@@ -104,14 +104,16 @@ const FLAG_VALUES: Readonly<Record<string, boolean>> = {
 };
 
 /** Returns undefined for a text that means neither true nor false. */
-export const flagValue = (text: string): boolean | undefined => (Object.hasOwn(FLAG_VALUES, text) ? FLAG_VALUES[text] : undefined);
+export const flagValue = (text: string): boolean | undefined =>
+  Object.hasOwn(FLAG_VALUES, text) ? FLAG_VALUES[text] : undefined;
 
 /** Throws ExitError (usage). Everything after "--" is a word. */
 export function parseCommandLine(spec: CommandSpec, args: readonly string[]): CommandLine {
   // Node.js turns the bytes of a command line into text. Bytes that are not UTF-8 get lost, and
   // the program would write another key than the one that was meant.
   const lost = args.find((arg) => arg.includes("\uFFFD"));
-  if (lost !== undefined) throw usageError(`${JSON.stringify(lost)} is not UTF-8, or holds U+FFFD; values can come by standard input`);
+  if (lost !== undefined)
+    throw usageError(`${JSON.stringify(lost)} is not UTF-8, or holds U+FFFD; values can come by standard input`);
   const byName = new Map(spec.options.map((option) => [option.name, option]));
   const byShort = new Map(spec.options.filter(({ short }) => short !== undefined).map((option) => [option.short, option]));
   const values = new Map<string, string | boolean | string[]>();
@@ -132,7 +134,8 @@ export function parseCommandLine(spec: CommandSpec, args: readonly string[]): Co
     if (given === undefined) throw usageError(`${shown} needs a value`);
     // etcdctl writes some of these values in capitals.
     const value = option.choices?.find((choice) => choice === given.toLowerCase()) ?? given;
-    if (option.kind === "number" && !/^-?\d+$/.test(value)) throw usageError(`${shown} needs a whole number, not ${JSON.stringify(value)}`);
+    if (option.kind === "number" && !/^-?\d+$/.test(value))
+      throw usageError(`${shown} needs a whole number, not ${JSON.stringify(value)}`);
     if (option.kind === "number" && !Number.isSafeInteger(Number(value))) throw usageError(`${shown} ${value} is too large`);
     if (option.choices !== undefined && !option.choices.includes(value))
       throw usageError(`${shown} must be one of ${option.choices.join(", ")}, not ${JSON.stringify(value)}`);
@@ -262,7 +265,11 @@ export function helpOf(spec: CommandSpec): string {
       `${short === undefined ? "   " : `-${short},`} --${name}${kind === "flag" ? "" : ` ${choices?.join("|") ?? value ?? kind.toUpperCase()}`}`,
   );
   const width = Math.min(44, Math.max(0, ...left.map((each) => each.length)));
-  const lines = [`usage: d-engine ${[spec.name, ...words].join(" ")}${options.length === 0 ? "" : " [OPTIONS]"}`, "", spec.summary];
+  const lines = [
+    `usage: d-engine ${[spec.name, ...words].join(" ")}${options.length === 0 ? "" : " [OPTIONS]"}`,
+    "",
+    spec.summary,
+  ];
   if (options.length > 0) lines.push("", ...options.map(({ help }, i) => `  ${(left[i] ?? "").padEnd(width)}  ${help}`));
   if (spec.notes !== undefined) lines.push("", ...spec.notes);
   return `${lines.join("\n")}\n`;

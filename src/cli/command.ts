@@ -57,7 +57,8 @@ export const OUTPUT_OPTION: OptionSpec = {
  */
 export function isJson(line: CommandLine, world: World): boolean {
   const output = line.text("output") ?? world.environment["D_ENGINE_OUTPUT"] ?? "text";
-  if (output !== "text" && output !== "json") throw usageError(`D_ENGINE_OUTPUT must be text or json, not ${JSON.stringify(output)}`);
+  if (output !== "text" && output !== "json")
+    throw usageError(`D_ENGINE_OUTPUT must be text or json, not ${JSON.stringify(output)}`);
   return output === "json";
 }
 

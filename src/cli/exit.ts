@@ -45,8 +45,10 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
     const isUnanswered =
       error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.DEADLINE_EXCEEDED || error.code === GrpcStatus.CANCELLED;
     // An error inside the server, or on the way back, does not tell whether the call was done.
-    const isUnclear = error.code === GrpcStatus.INTERNAL || error.code === GrpcStatus.UNKNOWN || error.code === GrpcStatus.DATA_LOSS;
-    if (!isUnanswered && !(isUnclear && isWrite && error.mayHaveRun)) return new ExitError(EXIT.refused, error.message, { cause: error });
+    const isUnclear =
+      error.code === GrpcStatus.INTERNAL || error.code === GrpcStatus.UNKNOWN || error.code === GrpcStatus.DATA_LOSS;
+    if (!isUnanswered && !(isUnclear && isWrite && error.mayHaveRun))
+      return new ExitError(EXIT.refused, error.message, { cause: error });
     if (error.code === GrpcStatus.CANCELLED && !(isWrite && error.mayHaveRun))
       return new ExitError(EXIT.unavailable, "interrupted", { cause: error });
     const code = isWrite && error.mayHaveRun ? EXIT.mayHaveApplied : EXIT.unavailable;
@@ -54,8 +56,10 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
     return new ExitError(code, code === EXIT.mayHaveApplied ? `${message} (it may have been done)` : message, { cause: error });
   }
   if (EngineError.is(error)) {
-    if (error.mayHaveApplied) return new ExitError(EXIT.mayHaveApplied, `${error.message} (it may have been done)`, { cause: error });
-    const isUnanswered = error.code === "UNAVAILABLE" || error.code === "TIMEOUT" || error.code === "CLOSED" || error.code === "ABORTED";
+    if (error.mayHaveApplied)
+      return new ExitError(EXIT.mayHaveApplied, `${error.message} (it may have been done)`, { cause: error });
+    const isUnanswered =
+      error.code === "UNAVAILABLE" || error.code === "TIMEOUT" || error.code === "CLOSED" || error.code === "ABORTED";
     const code = error.code === "INVALID_ARGUMENT" ? EXIT.usage : isUnanswered ? EXIT.unavailable : EXIT.refused;
     return new ExitError(code, error.message, { cause: error });
   }
@@ -67,7 +71,10 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
  * it.
  */
 function withRemedy(message: string): string {
-  if (/alert certificate required/.test(message)) return "no endpoint can be reached: it asks for a client's certificate (--cert, --key)";
+  if (/alert certificate required/.test(message))
+    return "no endpoint can be reached: it asks for a client's certificate (--cert, --key)";
   const line = message.trim().replaceAll(/\s*\n\s*/g, " ");
-  return /self-signed certificate|unable to (get|verify)/.test(line) ? `${line} (--cacert says who signs servers' certificates)` : line;
+  return /self-signed certificate|unable to (get|verify)/.test(line)
+    ? `${line} (--cacert says who signs servers' certificates)`
+    : line;
 }

@@ -14,24 +14,28 @@ import { run } from "./test/world.ts";
 
 const MAIN = fileURLToPath(new URL("main.js", import.meta.url));
 
-test("the program ends without an error if its reader leaves early: get --all | head -1", { timeout: 60_000 }, async (context) => {
-  const { address } = await startServer(context);
-  const value = "v".repeat(20_000);
-  for (let i = 0; i < 20; i += 1)
-    // oxlint-disable-next-line no-await-in-loop -- few, and in order
-    await run(["put", `k${i}`, value, "--endpoints", address]);
-  const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
-  const piped = spawnSync("bash", ["-c", script, process.execPath, MAIN], { encoding: "utf8", timeout: 30_000 });
-  assert.deepEqual([piped.stdout, piped.stderr], ["k0\ncodes 0\n", ""]);
-  const full = spawnSync("bash", ["-c", `"$0" "$1" get --all --endpoints ${address} > /dev/full`, process.execPath, MAIN], {
-    encoding: "utf8",
-    timeout: 30_000,
-  });
-  if (process.platform === "linux") {
-    assert.equal(full.status, EXIT.refused);
-    assert.match(full.stderr, /the output cannot be written: ENOSPC/);
-  }
-});
+test(
+  "the program ends without an error if its reader leaves early: get --all | head -1",
+  { timeout: 60_000 },
+  async (context) => {
+    const { address } = await startServer(context);
+    const value = "v".repeat(20_000);
+    for (let i = 0; i < 20; i += 1)
+      // oxlint-disable-next-line no-await-in-loop -- few, and in order
+      await run(["put", `k${i}`, value, "--endpoints", address]);
+    const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
+    const piped = spawnSync("bash", ["-c", script, process.execPath, MAIN], { encoding: "utf8", timeout: 30_000 });
+    assert.deepEqual([piped.stdout, piped.stderr], ["k0\ncodes 0\n", ""]);
+    const full = spawnSync("bash", ["-c", `"$0" "$1" get --all --endpoints ${address} > /dev/full`, process.execPath, MAIN], {
+      encoding: "utf8",
+      timeout: 30_000,
+    });
+    if (process.platform === "linux") {
+      assert.equal(full.status, EXIT.refused);
+      assert.match(full.stderr, /the output cannot be written: ENOSPC/);
+    }
+  },
+);
 
 test("a lock is released if nobody reads its output", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);

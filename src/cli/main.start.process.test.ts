@@ -24,7 +24,14 @@ interface Started {
 /** Starts the command in a process group of its own, as terminals and supervisors do. */
 async function start(context: TestContext, command: string, args: readonly string[]): Promise<Started> {
   const directory = temporaryDirectory(context);
-  const options = ["--data-dir", path.join(directory, "data"), "--listen-client-urls", "http://127.0.0.1:0", "--log-format", "text"];
+  const options = [
+    "--data-dir",
+    path.join(directory, "data"),
+    "--listen-client-urls",
+    "http://127.0.0.1:0",
+    "--log-format",
+    "text",
+  ];
   const child = spawn(command, [...args, ...options], { cwd: ROOT, detached: true, stdio: ["ignore", "pipe", "pipe"] });
   const pid = child.pid ?? 0;
   let said = "";
@@ -62,11 +69,15 @@ test("the runner passes the signals that it gets on to the server", { timeout: 1
 const NO_NPM = spawnSync("npm", ["--version"]).status === 0 ? false : "there is no npm on this machine";
 
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
-  test(`npm start closes in order when its whole process group gets ${signal}`, { timeout: 120_000, skip: NO_NPM }, async (context) => {
-    const { pid, ended } = await start(context, "npm", ["start", "--"]);
-    process.kill(-pid, signal);
-    const { said } = await ended;
-    assert.match(said, /closing: calls under way end, then leadership is handed over/);
-    assert.match(said, /info +closed/);
-  });
+  test(
+    `npm start closes in order when its whole process group gets ${signal}`,
+    { timeout: 120_000, skip: NO_NPM },
+    async (context) => {
+      const { pid, ended } = await start(context, "npm", ["start", "--"]);
+      process.kill(-pid, signal);
+      const { said } = await ended;
+      assert.match(said, /closing: calls under way end, then leadership is handed over/);
+      assert.match(said, /info +closed/);
+    },
+  );
 }

@@ -13,7 +13,10 @@ export const shown = (bytes: Uint8Array): string => decodeText(bytes) ?? `0x${Bu
  */
 export const shownOnTerminal = (text: string): string =>
   // oxlint-disable-next-line no-control-regex -- they are what is looked for
-  text.replaceAll(/[\u0000-\u0008\u000B-\u001F\u007F-\u009F]/g, (each) => `\\x${each.charCodeAt(0).toString(16).padStart(2, "0")}`);
+  text.replaceAll(
+    /[\u0000-\u0008\u000B-\u001F\u007F-\u009F]/g,
+    (each) => `\\x${each.charCodeAt(0).toString(16).padStart(2, "0")}`,
+  );
 
 /** Returns bytes for JSON: a string for text, and { base64 } for other bytes. */
 export const jsonBytes = (bytes: Uint8Array): unknown => decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };

@@ -31,7 +31,12 @@ const ask = (args: readonly string[], options: RunOptions = {}): Promise<Ran> =>
   run(args, { ...options, environment: { D_ENGINE_ENDPOINTS: server.address, ...options.environment } });
 
 /** Runs a command and checks its output as text, and its exit code. */
-async function says(args: readonly string[], stdout: string | RegExp, code: number = EXIT.done, options: RunOptions = {}): Promise<void> {
+async function says(
+  args: readonly string[],
+  stdout: string | RegExp,
+  code: number = EXIT.done,
+  options: RunOptions = {},
+): Promise<void> {
   const ran = await ask(args, options);
   if (typeof stdout === "string") assert.equal(ran.stdout, stdout, ran.stderr);
   else assert.match(ran.stdout, stdout, ran.stderr);
@@ -213,9 +218,13 @@ test("watch prints past and new changes as text and JSON, and can run a command 
   const seen = readFileSync(file, "utf8").trimEnd().split("\n");
   assert.deepEqual([seen[0], seen[4]], [`PUT w/a 1 ${start + 1}`, `DELETE w/a  ${start + 3}`]);
   assert.deepEqual(JSON.parse(seen[1] ?? ""), lines[0]);
-  const failing = await ask([...from, "--count", "1", "--", "sh", "-c", "exit 3"], { environment: { PATH: process.env["PATH"] ?? "" } });
+  const failing = await ask([...from, "--count", "1", "--", "sh", "-c", "exit 3"], {
+    environment: { PATH: process.env["PATH"] ?? "" },
+  });
   assert.deepEqual([failing.code, failing.stderr], [EXIT.done, "sh ended with code 3\n"]);
-  const absent = await ask([...from, "--count", "1", "--", "no-such-command"], { environment: { PATH: process.env["PATH"] ?? "" } });
+  const absent = await ask([...from, "--count", "1", "--", "no-such-command"], {
+    environment: { PATH: process.env["PATH"] ?? "" },
+  });
   assert.match(absent.stderr, /ENOENT/);
 });
 
@@ -251,7 +260,10 @@ test("watch refuses a compacted revision, and ends without an error when it gets
   const old = await ask(["get", "w/c", "--rev", "1"]);
   assert.deepEqual([old.code, old.stdout], [EXIT.refused, ""]);
   const controller = new AbortController();
-  const watching = ask(["watch", "w/live", "--rev", String(at + 1)], { signal: controller.signal, onPrint: () => controller.abort() });
+  const watching = ask(["watch", "w/live", "--rev", String(at + 1)], {
+    signal: controller.signal,
+    onPrint: () => controller.abort(),
+  });
   await ask(["put", "w/live", "now"]);
   const { code, stdout } = await watching;
   assert.deepEqual([code, stdout], [EXIT.done, "PUT\nw/live\nnow\n"]);
@@ -286,7 +298,10 @@ test("the commands for members, endpoints and status show a single member, which
   assert.deepEqual(member.clientUrls, [`http://${server.address}`]);
   await says(["member", "list"], /^id +name +role +members reach it at +clients reach it at\n[0-9a-f]{16} +default +voter /);
   const [status] = await json(["endpoint", "status"]);
-  assert.deepEqual([status.endpoint, status.role, status.memberId, status.leader], [server.address, "leader", member.id, member.id]);
+  assert.deepEqual(
+    [status.endpoint, status.role, status.memberId, status.leader],
+    [server.address, "leader", member.id, member.id],
+  );
   await says(["endpoint", "status", "--cluster"], /^endpoint +id +version +data +role[\s\S]*leader/);
   const [health] = await json(["endpoint", "health"]);
   assert.equal(health.healthy, true);

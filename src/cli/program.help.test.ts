@@ -134,7 +134,9 @@ test("a missing or unknown command prints no output, and the error names a simil
 });
 
 test("version prints the versions of the package and of etcd's API", async () => {
-  const manifest = JSON.parse(readFileSync(new URL("../../package.json", import.meta.url), "utf8")) as { readonly version: string };
+  const manifest = JSON.parse(readFileSync(new URL("../../package.json", import.meta.url), "utf8")) as {
+    readonly version: string;
+  };
   assert.equal(VERSION, manifest.version);
   const text = `etcd Version: ${ETCD_VERSION}\nd-engine: ${manifest.version}\nNode: ${process.version}\n`;
   assert.equal((await run(["version"])).stdout, text);

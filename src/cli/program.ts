@@ -73,7 +73,9 @@ export async function runProgram(args: readonly string[], world: World): Promise
  */
 function isEtcdsCommandLine(first: string): boolean {
   const [, name] = /^--?([^=]+)/.exec(first) ?? [];
-  return name === "config-file" || SETTINGS.some((setting) => setting.name === name || setting.also?.includes(name ?? "") === true);
+  return (
+    name === "config-file" || SETTINGS.some((setting) => setting.name === name || setting.also?.includes(name ?? "") === true)
+  );
 }
 
 /** Moves the options that all commands share behind the command, if they stand before it. */
@@ -141,7 +143,9 @@ function helpFor(words: readonly string[]): string {
 /** Returns the help of the program, with a list of all commands. */
 export function overview(): string {
   const width = Math.max(...commands.map(({ spec }) => spec.name.length));
-  const lines = commands.map(({ spec }) => `  ${spec.name.padEnd(width)}  ${spec.summary.split(". ")[0]?.replace(/\.$/, "") ?? ""}`);
+  const lines = commands.map(
+    ({ spec }) => `  ${spec.name.padEnd(width)}  ${spec.summary.split(". ")[0]?.replace(/\.$/, "") ?? ""}`,
+  );
   return [
     "usage: d-engine COMMAND [WORDS] [OPTIONS]",
     "",

@@ -120,7 +120,11 @@ export class Remote {
     name: Name,
     options: { readonly signal?: AbortSignal } = {},
   ): ClientCall<MessageInit<Row<Service, Name>[1]>, ProtoMessage<Row<Service, Name>[2]>> {
-    const method = untypedMethod(service, name) as Method<MessageInit<Row<Service, Name>[1]>, ProtoMessage<Row<Service, Name>[2]>, "bidi">;
+    const method = untypedMethod(service, name) as Method<
+      MessageInit<Row<Service, Name>[1]>,
+      ProtoMessage<Row<Service, Name>[2]>,
+      "bidi"
+    >;
     return this.#client.stream(method, options);
   }
 
@@ -135,7 +139,8 @@ export function remoteOf(
   { environment, signal }: Pick<World, "environment" | "signal">,
   endpoints?: readonly string[],
 ): Remote {
-  const listed = line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
+  const listed =
+    line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
   const found = endpoints ?? splitEndpoints(listed);
   if (found.length === 0) throw usageError("--endpoints: none is given");
   const tls = tlsOf(line, environment);

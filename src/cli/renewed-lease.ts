@@ -101,7 +101,9 @@ export class RenewedLease {
     // No server has answered while there was time. So this process does not wait as long once more
     // before it ends.
     const timeoutMs = this.#isLost ? LOST_MS : this.#remote.timeoutMs;
-    await this.#remote.call("etcdserverpb.Lease", "LeaseRevoke", { ID: this.lease }, { signal: null, timeoutMs }).catch(() => undefined);
+    await this.#remote
+      .call("etcdserverpb.Lease", "LeaseRevoke", { ID: this.lease }, { signal: null, timeoutMs })
+      .catch(() => undefined);
   }
 
   async #keep(): Promise<void> {

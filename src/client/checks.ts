@@ -25,7 +25,10 @@ export function checkNumber(
   const { min, max = Number.MAX_SAFE_INTEGER, integer = true } = bounds;
   const fits = typeof value === "number" && value >= min && value <= max && (!integer || Number.isInteger(value));
   if (!fits)
-    throw invalidArgument(argument, `it must be ${integer ? "an integer" : "a number"} from ${min} to ${max}, not ${describeValue(value)}`);
+    throw invalidArgument(
+      argument,
+      `it must be ${integer ? "an integer" : "a number"} from ${min} to ${max}, not ${describeValue(value)}`,
+    );
 }
 
 /** Accepts an AbortSignal, and any object that behaves like one. */

@@ -9,7 +9,15 @@
  */
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
-import type { Presence, RegisterOptions, Schedule, ScheduleContext, ScheduleOptions, Singleton, SingletonOptions } from "./job.ts";
+import type {
+  Presence,
+  RegisterOptions,
+  Schedule,
+  ScheduleContext,
+  ScheduleOptions,
+  Singleton,
+  SingletonOptions,
+} from "./job.ts";
 import type { Election, HeldContext, Lock, LockOptions } from "./lock.ts";
 import type { Collection, CollectionOptions } from "./collection.ts";
 import type { View } from "./view.ts";

@@ -23,7 +23,9 @@ export function keyBytesOf(key: Uint8Array | string): Bytes {
 function own(bytes: Uint8Array): Bytes {
   // A view of an answer would keep the whole answer in memory. The caller could also not transfer
   // its buffer.
-  return bytes.byteLength === bytes.buffer.byteLength && bytes.buffer instanceof ArrayBuffer ? (bytes as Bytes) : new Uint8Array(bytes);
+  return bytes.byteLength === bytes.buffer.byteLength && bytes.buffer instanceof ArrayBuffer
+    ? (bytes as Bytes)
+    : new Uint8Array(bytes);
 }
 
 /**

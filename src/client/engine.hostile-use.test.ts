@@ -39,7 +39,13 @@ test("the engine stores the real bytes of an array whose properties were overrid
     Object.defineProperty(own, "length", { value: 3 });
     // The calls are made in one tick, so they share a batch. What one call does must not damage
     // the others.
-    await Promise.all([engine.put("a", "1"), engine.put(long, long), engine.put("b", "2"), engine.put(own, own), engine.put("c", "3")]);
+    await Promise.all([
+      engine.put("a", "1"),
+      engine.put(long, long),
+      engine.put("b", "2"),
+      engine.put(own, own),
+      engine.put("c", "3"),
+    ]);
     const [a, b, c, liar, other] = await Promise.all([
       engine.get("a"),
       engine.get("b"),
@@ -223,7 +229,9 @@ test("thousands of open watches and scans end when the engine closes, even if no
   const readies = await Promise.allSettled(watches.map((watch) => watch.ready()));
   assert.equal(readies.filter(({ status }) => status === "fulfilled").length, 3_000);
   const over = readies.find((result) => result.status === "rejected");
-  assert.ok(over?.status === "rejected" && EngineError.is(over.reason, "OVERLOADED") && over.reason.details.limit === "watchersMax");
+  assert.ok(
+    over?.status === "rejected" && EngineError.is(over.reason, "OVERLOADED") && over.reason.details.limit === "watchersMax",
+  );
   const scans = Array.from({ length: 1_000 }, () => engine.scan({ all: true }));
   await Promise.all(scans.map((scan) => scan.ready()));
   await Promise.all(Array.from({ length: 100 }, (_, i) => engine.put(`k${i}`, "y")));
@@ -275,7 +283,10 @@ test("close() resolves whenever it is called, and every running call settles", a
     const settled = Promise.allSettled(calls);
     await Promise.all([engine.close(), engine.close()]);
     for (const result of await settled)
-      assert.ok(result.status === "fulfilled" || EngineError.is(result.reason, "CLOSED"), String((result as PromiseRejectedResult).reason));
+      assert.ok(
+        result.status === "fulfilled" || EngineError.is(result.reason, "CLOSED"),
+        String((result as PromiseRejectedResult).reason),
+      );
   }
 });
 
@@ -291,7 +302,8 @@ test("a timeout may be 0, a tiny fraction of a millisecond, or Infinity", async 
     }
     await engine.put("a", "1", { timeoutMs: Number.POSITIVE_INFINITY });
     assert.equal((await engine.get("a", { timeoutMs: Number.POSITIVE_INFINITY }))?.text(), "1");
-    for (const timeoutMs of [-1, Number.NaN, "5", 5n]) await assert.rejects(engine.get("a", { timeoutMs: timeoutMs as number }), refused);
+    for (const timeoutMs of [-1, Number.NaN, "5", 5n])
+      await assert.rejects(engine.get("a", { timeoutMs: timeoutMs as number }), refused);
     const forever = engine.get("a", { minRevision: Number.MAX_SAFE_INTEGER, timeoutMs: Number.POSITIVE_INFINITY });
     const ended = assert.rejects(forever, { code: "CLOSED" });
     await engine.close();
@@ -351,7 +363,9 @@ test("Engine.open refuses options of a wrong type", async () => {
 
 test("options may be proxies, although a proxy cannot be sent to another thread", async () => {
   const bootstrap = new Proxy({ n1: "127.0.0.1:1" }, {});
-  const engine = await Engine.open(new Proxy({ dataDir: "memory:", name: "n1", bootstrap, [Symbol("x")]: () => {} }, {}) as EngineOptions);
+  const engine = await Engine.open(
+    new Proxy({ dataDir: "memory:", name: "n1", bootstrap, [Symbol("x")]: () => {} }, {}) as EngineOptions,
+  );
   assert.equal(engine.name, "n1");
   await engine.close();
 });
@@ -372,7 +386,11 @@ test("after the node's thread has crashed, every call is refused, and close() do
   const { node, settings } = resolveOptions({ dataDir: "memory:", thread: "inline" });
   const port = await openInlineNode(createEnvironment(node, { thread: "inline", diskWorkerUrl: undefined }), node);
   let gone!: (reason: string | undefined) => void;
-  const engine: LocalEngine = await openLocalEngine({ ...port, onGone: (callback) => (gone = callback) }, createNodeClock(), settings);
+  const engine: LocalEngine = await openLocalEngine(
+    { ...port, onGone: (callback) => (gone = callback) },
+    createNodeClock(),
+    settings,
+  );
   await engine.put("a", "1");
   assert.equal((await engine.get("a", { consistency: "eventual" }))?.text(), "1");
   const watch = engine.watch({ all: true });

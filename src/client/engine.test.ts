@@ -211,11 +211,21 @@ test("Engine.open refuses options that contradict each other or are missing", as
   await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "0.0.0.0:0" } }), refused);
   await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "192.0.2.1:2380" } }), refused);
   await assert.rejects(
-    Engine.open({ dataDir: "memory:", bootstrap: { a: "127.0.0.1:1", b: "127.0.0.1:2" }, name: "c", peer: { listen: "127.0.0.1:1" } }),
+    Engine.open({
+      dataDir: "memory:",
+      bootstrap: { a: "127.0.0.1:1", b: "127.0.0.1:2" },
+      name: "c",
+      peer: { listen: "127.0.0.1:1" },
+    }),
     refused,
   );
   await assert.rejects(
-    Engine.open({ dataDir: "memory:", bootstrap: { a: "127.0.0.1:1", b: "127.0.0.1:1" }, name: "a", peer: { listen: "127.0.0.1:1" } }),
+    Engine.open({
+      dataDir: "memory:",
+      bootstrap: { a: "127.0.0.1:1", b: "127.0.0.1:1" },
+      name: "a",
+      peer: { listen: "127.0.0.1:1" },
+    }),
     refused,
   );
 });

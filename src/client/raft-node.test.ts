@@ -32,7 +32,8 @@ interface Shared {
 
 const ways: Record<string, (shared: Shared, options?: TallyOptions) => Promise<RaftNode>> = {
   "in its own thread": (shared, options) => openRaftNode({ ...shared, stateMachine: { module, options } }),
-  "in this thread, by module": (shared, options) => openRaftNode({ ...shared, thread: "inline", stateMachine: { module, options } }),
+  "in this thread, by module": (shared, options) =>
+    openRaftNode({ ...shared, thread: "inline", stateMachine: { module, options } }),
   "in this thread, by function": (shared, options) =>
     openRaftNode({ ...shared, thread: "inline", stateMachine: () => new TallyMachine(options) }),
 };
@@ -134,7 +135,10 @@ test("options, commands and queries are checked before anything is sent", async 
   await assert.rejects(openRaftNode({ dataDir, stateMachine: () => new TallyMachine() } as never), isInvalid("stateMachine"));
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module: "./relative.js" } }), isInvalid("stateMachine.module"));
   await assert.rejects(openRaftNode({ dataDir, stateMachine: { module, options: () => {} } }), isInvalid("stateMachine.options"));
-  await assert.rejects(openRaftNode({ dataDir, stateMachine: { module }, limits: { watchersMax: 1 } } as never), isInvalid("limits"));
+  await assert.rejects(
+    openRaftNode({ dataDir, stateMachine: { module }, limits: { watchersMax: 1 } } as never),
+    isInvalid("limits"),
+  );
   for (const thread of ["worker", "inline"] as const) {
     const missing = { module: new URL("./nothing-there.js", import.meta.url) };
     await assert.rejects(openRaftNode({ dataDir, thread, stateMachine: missing }), isInvalid("stateMachine"));
@@ -194,7 +198,12 @@ test("a machine's close is called once, when its node is closed", async () => {
 test("a machine whose close does not end does not keep its node from closing", async () => {
   const machine = new TallyMachine();
   const hanging = Object.assign(machine, { close: () => new Promise<void>(() => {}) });
-  const node = await openRaftNode({ dataDir: newDirectory(), thread: "inline", stateMachine: () => hanging, closeTimeoutMs: 500 });
+  const node = await openRaftNode({
+    dataDir: newDirectory(),
+    thread: "inline",
+    stateMachine: () => hanging,
+    closeTimeoutMs: 500,
+  });
   await node.close();
   assert.equal(node.state.kind, "closed");
 });

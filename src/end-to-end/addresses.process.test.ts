@@ -32,57 +32,61 @@ async function startOn(
   return node;
 }
 
-test("a member that returns with another IP behind the same name is found in about a second", { skip, timeout: 120_000 }, async (t) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-test-"));
-  const router = await NamespaceRouter.open();
-  const nodes = new Map<string, TestNode>();
-  t.after(async () => {
-    await Promise.all([...nodes.values()].map((node) => node.kill()));
-    await router.close();
-    rmSync(directory, { recursive: true, force: true });
-  });
-  const machines = new Map<string, RoutedMachine>();
-  const lines = new Map<string, string>();
-  const setHost = (name: string, ip: string): void => {
-    lines.set(name, `${ip} ${name}.test\n`);
-    writeFileSync(path.join(directory, "hosts"), [...lines.values()].join(""));
-  };
-  const start = async (name: string, ip: string): Promise<void> => {
-    nodes.set(name, await startOn(machines.get(name)!, { name, ip, directory }));
-  };
-  for (const name of NAMES) machines.set(name, await router.addMachine());
-  for (const [name, { ip }] of machines) setHost(name, ip);
-  await Promise.all([...machines].map(([name, { ip }]) => start(name, ip)));
-  await Promise.all([...nodes.values()].map((node) => node.ask({ kind: "leader" })));
-  const leader = await leaderOf([...nodes.values()]);
-  const name = NAMES.find((each) => each !== leader.name)!;
+test(
+  "a member that returns with another IP behind the same name is found in about a second",
+  { skip, timeout: 120_000 },
+  async (t) => {
+    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-test-"));
+    const router = await NamespaceRouter.open();
+    const nodes = new Map<string, TestNode>();
+    t.after(async () => {
+      await Promise.all([...nodes.values()].map((node) => node.kill()));
+      await router.close();
+      rmSync(directory, { recursive: true, force: true });
+    });
+    const machines = new Map<string, RoutedMachine>();
+    const lines = new Map<string, string>();
+    const setHost = (name: string, ip: string): void => {
+      lines.set(name, `${ip} ${name}.test\n`);
+      writeFileSync(path.join(directory, "hosts"), [...lines.values()].join(""));
+    };
+    const start = async (name: string, ip: string): Promise<void> => {
+      nodes.set(name, await startOn(machines.get(name)!, { name, ip, directory }));
+    };
+    for (const name of NAMES) machines.set(name, await router.addMachine());
+    for (const [name, { ip }] of machines) setHost(name, ip);
+    await Promise.all([...machines].map(([name, { ip }]) => start(name, ip)));
+    await Promise.all([...nodes.values()].map((node) => node.ask({ kind: "leader" })));
+    const leader = await leaderOf([...nodes.values()]);
+    const name = NAMES.find((each) => each !== leader.name)!;
 
-  /** The old machine falls silent, and closes no connection. */
-  const move = async (): Promise<RoutedMachine> => {
-    const { ip } = machines.get(name)!;
-    await router.namespace.run([`ip rule add to ${ip}/24 blackhole`, `ip rule add from ${ip}/24 blackhole`]);
-    await nodes.get(name)!.kill();
-    const machine = await router.addMachine();
-    machines.set(name, machine);
-    return machine;
-  };
-  /** A member hears of the leader only over a connection that the leader has dialled. */
-  const isFoundAt = async (ip: string): Promise<void> => {
-    await start(name, ip);
-    const began = performance.now();
-    await nodes.get(name)!.ask({ kind: "leader" });
-    const ms = Math.round(performance.now() - began);
-    t.diagnostic(`found at ${ip} after ${ms} ms`);
-    assert.ok(ms < FOUND_MS_MAX, `${ms} ms`);
-  };
+    /** The old machine falls silent, and closes no connection. */
+    const move = async (): Promise<RoutedMachine> => {
+      const { ip } = machines.get(name)!;
+      await router.namespace.run([`ip rule add to ${ip}/24 blackhole`, `ip rule add from ${ip}/24 blackhole`]);
+      await nodes.get(name)!.kill();
+      const machine = await router.addMachine();
+      machines.set(name, machine);
+      return machine;
+    };
+    /** A member hears of the leader only over a connection that the leader has dialled. */
+    const isFoundAt = async (ip: string): Promise<void> => {
+      await start(name, ip);
+      const began = performance.now();
+      await nodes.get(name)!.ask({ kind: "leader" });
+      const ms = Math.round(performance.now() - began);
+      t.diagnostic(`found at ${ip} after ${ms} ms`);
+      assert.ok(ms < FOUND_MS_MAX, `${ms} ms`);
+    };
 
-  await t.test("by its call, while the name still gives the old IP", async () => isFoundAt((await move()).ip));
+    await t.test("by its call, while the name still gives the old IP", async () => isFoundAt((await move()).ip));
 
-  await t.test("by the changed hosts file, if it does not listen at the IP that it calls from", async () => {
-    const { ip, namespace } = await move();
-    const second = ip.replace(/2$/, "3");
-    await namespace.run([`ip address add ${second}/24 dev eth0`]);
-    setHost(name, second);
-    await isFoundAt(second);
-  });
-});
+    await t.test("by the changed hosts file, if it does not listen at the IP that it calls from", async () => {
+      const { ip, namespace } = await move();
+      const second = ip.replace(/2$/, "3");
+      await namespace.run([`ip address add ${second}/24 dev eth0`]);
+      setHost(name, second);
+      await isFoundAt(second);
+    });
+  },
+);

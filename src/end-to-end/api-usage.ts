@@ -92,7 +92,10 @@ export async function data(client: Client): Promise<void> {
   void [blob, json, prevKv?.lease];
   const [x, y] = await client.getMany(["x", new Uint8Array([1])]);
   void [x?.version, y?.createRevision];
-  const page = await client.range({ prefix: "users/" }, { limit: 100, sortBy: "modRevision", order: "descending", minModRevision: 3 });
+  const page = await client.range(
+    { prefix: "users/" },
+    { limit: 100, sortBy: "modRevision", order: "descending", minModRevision: 3 },
+  );
   const names: readonly KeyMeta[] = (await client.range({ all: true }, { keysOnly: true })).kvs;
   // @ts-expect-error With keysOnly there are no values.
   names[0]?.text();
@@ -195,7 +198,9 @@ export async function transactions(client: Client): Promise<void> {
   // @ts-expect-error A transaction does not take a consistency.
   await client.txn({ success: [{ get: "a" }] }, { consistency: "eventual" });
 
-  const updated: PutResult | undefined = await client.update("n", (current) => String(Number(current?.text() ?? 0) + 1), { prevKv: true });
+  const updated: PutResult | undefined = await client.update("n", (current) => String(Number(current?.text() ?? 0) + 1), {
+    prevKv: true,
+  });
   await client.update("n", async () => Promise.resolve(undefined));
   // @ts-expect-error The function of an update returns text or bytes.
   await client.update("n", () => 7);
@@ -318,7 +323,14 @@ export async function service(engine: Engine): Promise<void> {
   for await (const each of engine.watchMembers()) void each.index;
   for await (const each of engine.leaderChanges()) void each?.term;
   for await (const state of engine.stateChanges({ signal: AbortSignal.timeout(1_000) })) void describe(state);
-  void [leader.clientAddresses, members.members[0]?.role, engine.leader()?.id, engine.isLeader(), engine.memberId, engine.clusterId];
+  void [
+    leader.clientAddresses,
+    members.members[0]?.role,
+    engine.leader()?.id,
+    engine.isLeader(),
+    engine.memberId,
+    engine.clusterId,
+  ];
   // @ts-expect-error Only the engine changes its state.
   engine.state = { kind: "closed" };
   engine.unref().ref();
@@ -368,7 +380,11 @@ export async function storage(): Promise<void> {
 }
 
 export async function remoteClient(): Promise<Client> {
-  await using client = await connect({ endpoints: ["db-1:2379"], tls: { ca: "ca.pem" }, auth: { token: () => Promise.resolve("t") } });
+  await using client = await connect({
+    endpoints: ["db-1:2379"],
+    tls: { ca: "ca.pem" },
+    auth: { token: () => Promise.resolve("t") },
+  });
   // @ts-expect-error only a member can lead
   void client.isLeader;
   // @ts-expect-error a user has a password

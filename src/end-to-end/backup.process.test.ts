@@ -26,7 +26,10 @@ test("a backup under write load restores to the state of its revision", { timeou
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-backup-"));
   t.after(() => rmSync(directory, { recursive: true }));
   const file = path.join(directory, "backup");
-  const source = await Engine.open({ dataDir: path.join(directory, "source"), history: { ms: 0, revisionsMin: 0, revisionsMax: 2_000 } });
+  const source = await Engine.open({
+    dataDir: path.join(directory, "source"),
+    history: { ms: 0, revisionsMin: 0, revisionsMax: 2_000 },
+  });
   const written: Written[] = [];
   let stopped = false;
   const writer = async (seed: number): Promise<void> => {
@@ -56,7 +59,8 @@ test("a backup under write load restores to the state of its revision", { timeou
   const { description, keys } = await inspectBackup(createReadStream(file));
   const { revision } = description;
   const model = new Map<string, Written>();
-  for (const each of written.toSorted((a, b) => a.revision - b.revision)) if (each.revision <= revision) model.set(each.key, each);
+  for (const each of written.toSorted((a, b) => a.revision - b.revision))
+    if (each.revision <= revision) model.set(each.key, each);
   for (const [key, { value }] of model) if (value === undefined) model.delete(key);
   assert.equal(keys, model.size);
 

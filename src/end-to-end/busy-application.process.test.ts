@@ -39,7 +39,9 @@ test(
 
       const pinned = pinToOneCore(leader);
       t.diagnostic(
-        pinned ? "all threads of the leader's process on one core" : "taskset is not there: the leader's threads were not kept on one core",
+        pinned
+          ? "all threads of the leader's process on one core"
+          : "taskset is not there: the leader's threads were not kept on one core",
       );
       const [hashed] = await Promise.all([load(leader, 29_000, "b/"), leader.ask({ kind: "hash", inFlight: 8, ms: 30_000 })]);
       t.diagnostic(told("in the leader, eight hashes in flight", hashed));

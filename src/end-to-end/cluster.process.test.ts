@@ -36,7 +36,10 @@ function judge(what: string, times: readonly number[], report: (line: string) =>
     `${what}: median ${median.toFixed(0)} ms, worst ${sorted.at(-1)?.toFixed(0)} ms of ${sorted.length} (${times.map((time) => time.toFixed(0)).join(" ")})`,
   );
   const late = times.filter((time) => time > 3 * ELECTION_TIMEOUT_MS);
-  assert.ok(late.length <= Math.ceil(times.length / 20), `${late.length} of ${times.length} took longer than three election timeouts`);
+  assert.ok(
+    late.length <= Math.ceil(times.length / 20),
+    `${late.length} of ${times.length} took longer than three election timeouts`,
+  );
   assert.ok((sorted.at(-1) ?? 0) <= 10 * ELECTION_TIMEOUT_MS, "service must return within ten election timeouts");
 }
 
@@ -87,7 +90,9 @@ test(
         // These reads wait in front of the stopped process, and were sent after the others had
         // written. A node that answers them from a lease that has run out returns old data.
         for (let i = 0; i < 20; i += 1) {
-          probes.push(clients.call(`probe ${i}`, leader, { kind: "get", keys: [`key/${i % 8}`] }, i % 2 === 0 ? "lease" : "linearizable"));
+          probes.push(
+            clients.call(`probe ${i}`, leader, { kind: "get", keys: [`key/${i % 8}`] }, i % 2 === 0 ? "lease" : "linearizable"),
+          );
           await sleep(20);
         }
         leader.signal("SIGCONT");

@@ -21,7 +21,9 @@ interface Block {
 
 const documents: readonly string[] = [
   ...readdirSync(root).filter((name) => name.endsWith(".md")),
-  ...readdirSync(path.join(root, "docs"), { recursive: true, encoding: "utf8" }).map((name) => `docs/${name.replaceAll(path.sep, "/")}`),
+  ...readdirSync(path.join(root, "docs"), { recursive: true, encoding: "utf8" }).map(
+    (name) => `docs/${name.replaceAll(path.sep, "/")}`,
+  ),
 ].filter((name) => name.endsWith(".md"));
 
 function blocksOf(document: string): readonly Block[] {
@@ -89,9 +91,13 @@ test("every block of TypeScript in the documents compiles", () => {
         },
       }),
     );
-    const { status, stdout } = spawnSync(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), "-p", directory], {
-      encoding: "utf8",
-    });
+    const { status, stdout } = spawnSync(
+      process.execPath,
+      [path.join(root, "node_modules/typescript/bin/tsc"), "-p", directory],
+      {
+        encoding: "utf8",
+      },
+    );
     const where = blocks.map(({ document, line }, i) => `block-${i}.ts is ${document}:${line}`).join("\n");
     assert.equal(status, 0, `${stdout}\n${where}`);
   });
@@ -100,8 +106,15 @@ test("every block of TypeScript in the documents compiles", () => {
 for (const { document, line, code } of blocks.filter(({ runs }) => runs)) {
   test(`the code at ${document}:${line} runs`, { timeout: 60_000 }, () => {
     withPackage((directory) => {
-      writeFileSync(path.join(directory, "block.js"), transformSync(code, { loader: "ts", format: "esm", target: "node20" }).code);
-      const { status, stdout, stderr } = spawnSync(process.execPath, ["block.js"], { cwd: directory, encoding: "utf8", timeout: 30_000 });
+      writeFileSync(
+        path.join(directory, "block.js"),
+        transformSync(code, { loader: "ts", format: "esm", target: "node20" }).code,
+      );
+      const { status, stdout, stderr } = spawnSync(process.execPath, ["block.js"], {
+        cwd: directory,
+        encoding: "utf8",
+        timeout: 30_000,
+      });
       assert.equal(status, 0, `${stdout}\n${stderr}`);
     });
   });

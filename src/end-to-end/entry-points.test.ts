@@ -255,7 +255,9 @@ test("docs/api.md mentions every value that can be imported, and every call of a
   ] as const) {
     const text = readFileSync(join(root, file), "utf8");
     const body = text.slice(text.indexOf(`export interface ${declaration} `));
-    const members = [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}(?:readonly )?(\w+)(?:[(:])/gm)].map((match) => match[1]!);
+    const members = [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}(?:readonly )?(\w+)(?:[(:])/gm)].map(
+      (match) => match[1]!,
+    );
     assert.ok(members.length > 5, declaration);
     missing.push(...members.filter((member) => !spoken(member)));
   }

@@ -30,7 +30,10 @@ function run(
   cwd: string,
 ): Promise<Ended> {
   const started = performance.now();
-  const child = spawn(process.execPath, [file, ...args], { cwd, stdio: [input.kind === "none" ? "ignore" : "pipe", "pipe", "pipe"] });
+  const child = spawn(process.execPath, [file, ...args], {
+    cwd,
+    stdio: [input.kind === "none" ? "ignore" : "pipe", "pipe", "pipe"],
+  });
   let output = "";
   child.stdout?.on("data", (bytes: Buffer) => (output += String(bytes)));
   child.stderr?.on("data", (bytes: Buffer) => (output += String(bytes)));

@@ -71,7 +71,8 @@ function parseExample(text: string): Uint8Array {
 
 function blocks(language: string): Map<string, string> {
   const found = new Map<string, string>();
-  for (const [, name, text] of page.matchAll(new RegExp(`^\`\`\`${language} (.+)\\n([^]*?)^\`\`\``, "gm"))) found.set(name!, text!);
+  for (const [, name, text] of page.matchAll(new RegExp(`^\`\`\`${language} (.+)\\n([^]*?)^\`\`\``, "gm")))
+    found.set(name!, text!);
   return found;
 }
 
@@ -128,7 +129,14 @@ test("commands are read back, and applied with the results of the page", () => {
   const results = new ResultReader(example("results"));
   const told: unknown[] = [];
   while (results.next())
-    told.push([results.op, results.revision, results.refusal?.code, results.succeeded, results.deleted, results.prevKvs().length]);
+    told.push([
+      results.op,
+      results.revision,
+      results.refusal?.code,
+      results.succeeded,
+      results.deleted,
+      results.prevKvs().length,
+    ]);
   assert.deepEqual(told, [
     [1, 2, undefined, false, 0, 0],
     [1, 3, undefined, false, 0, 1],
@@ -190,7 +198,10 @@ test("a snapshot stream restores the state from which it was made", () => {
   assert.equal(restoring.write(example("snapshot stream")), undefined);
   const machine = restoring.finish({ index: 11, term: 3 });
   assert.ok(machine instanceof KvMachine);
-  assert.deepEqual([machine.revision, machine.compactRevision, machine.clockMs, machine.leases, machine.nextDue()], [5, 3, 1003, 1, 6002]);
+  assert.deepEqual(
+    [machine.revision, machine.compactRevision, machine.clockMs, machine.leases, machine.nextDue()],
+    [5, 3, 1003, 1, 6002],
+  );
 });
 
 /** Files of the page are written to this directory, and read back from it. */
@@ -275,7 +286,8 @@ test("frames and the messages of links are read back", () => {
 });
 
 test("messages of consensus are read back", () => {
-  for (const message of messages()) assert.deepEqual(decodeRaftMessage(example(message.kind), { from: MEMBER_A, to: MEMBER_B }), message);
+  for (const message of messages())
+    assert.deepEqual(decodeRaftMessage(example(message.kind), { from: MEMBER_A, to: MEMBER_B }), message);
 });
 
 test("node frames are read back", () => {
@@ -299,13 +311,19 @@ test("node frames are read back", () => {
 });
 
 test("history and data count the logical bytes of the page", () => {
-  const kv = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), history: { revisionsMax: 1000, bytesMax: 1_000_000 } });
+  const kv = new KvMachine({
+    table: createTable({ hashSeed: { low: 1, high: 2 } }),
+    history: { revisionsMax: 1000, bytesMax: 1_000_000 },
+  });
   let index = 0;
   const run = (add: (batch: CommandBatch) => void): void => {
     const batch = new CommandBatch();
     add(batch);
     const { count } = batch;
-    kv.begin({ index: ++index, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count }, false);
+    kv.begin(
+      { index: ++index, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
+      false,
+    );
     while (!kv.step(100));
   };
   const key = utf8.encode("key");
@@ -320,7 +338,8 @@ test("history and data count the logical bytes of the page", () => {
 
 test("commands, answers and snapshots of users' machines are read back", () => {
   const commands = new OpaqueReader(example("user commands"));
-  const text = (bytes: Uint8Array | undefined): string | undefined => (bytes === undefined ? undefined : Buffer.from(bytes).toString());
+  const text = (bytes: Uint8Array | undefined): string | undefined =>
+    bytes === undefined ? undefined : Buffer.from(bytes).toString();
   assert.deepEqual(
     [1, 2, 3, 4].map(() => text(commands.next())),
     ["one", "", "two", undefined],

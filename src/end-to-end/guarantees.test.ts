@@ -32,7 +32,8 @@ function problems(text: string): readonly string[] {
   const found: string[] = [];
   for (const { file, name } of proofsOf(text)) {
     if (!existsSync(join(root, file))) found.push(`${file} does not exist`);
-    else if (name !== undefined && !holds(readFileSync(join(root, file), "utf8"), name)) found.push(`${file} has no test "${name}"`);
+    else if (name !== undefined && !holds(readFileSync(join(root, file), "utf8"), name))
+      found.push(`${file} has no test "${name}"`);
   }
   return found;
 }

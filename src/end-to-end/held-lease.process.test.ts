@@ -13,7 +13,11 @@ const TTL_MS = 2_000;
 const BLOCK_MS = 5_000;
 
 const isThere = async (node: TestNode, key: string): Promise<boolean> => {
-  const { values } = await node.ask<Performed>({ kind: "perform", body: { kind: "get", keys: [key] }, consistency: "linearizable" });
+  const { values } = await node.ask<Performed>({
+    kind: "perform",
+    body: { kind: "get", keys: [key] },
+    consistency: "linearizable",
+  });
   return values?.[0]?.value !== undefined;
 };
 

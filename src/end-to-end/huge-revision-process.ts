@@ -14,7 +14,9 @@ const keys = Number(process.argv[2]);
 const engine = await Engine.open({ dataDir: "memory:" });
 await engine.waitReady();
 for (let from = 0; from < keys; from += CALLS) {
-  const calls = Array.from({ length: Math.min(CALLS, keys - from) }, (_, i) => engine.put(`k${String(from + i).padStart(7, "0")}`, "v"));
+  const calls = Array.from({ length: Math.min(CALLS, keys - from) }, (_, i) =>
+    engine.put(`k${String(from + i).padStart(7, "0")}`, "v"),
+  );
   await Promise.all(calls);
 }
 

@@ -45,7 +45,14 @@ async function load({ clients, ms, valueBytes, prefix, perSecond }: WriteLoad): 
   await Promise.all(Array.from({ length: clients }, (_, name) => client(name)));
   latencies.sort((a, b) => a - b);
   const at = (share: number): number => latencies[Math.min(latencies.length - 1, Math.floor(latencies.length * share))] ?? 0;
-  return { writes: latencies.length, errors: errors.slice(0, 10), failed: errors.length, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1) };
+  return {
+    writes: latencies.length,
+    errors: errors.slice(0, 10),
+    failed: errors.length,
+    p50Ms: at(0.5),
+    p99Ms: at(0.99),
+    maxMs: at(1),
+  };
 }
 
 function block(ms: number): void {
@@ -56,7 +63,8 @@ function block(ms: number): void {
 async function hash(inFlight: number, ms: number): Promise<void> {
   const deadline = performance.now() + ms;
   const hasher = async (): Promise<void> => {
-    while (performance.now() < deadline) await new Promise((resolve) => pbkdf2("password", "salt", 200_000, 64, "sha512", resolve));
+    while (performance.now() < deadline)
+      await new Promise((resolve) => pbkdf2("password", "salt", 200_000, 64, "sha512", resolve));
   };
   await Promise.all(Array.from({ length: inFlight }, hasher));
 }

@@ -84,7 +84,9 @@ function pack(places: readonly string[]): readonly Packed[] {
 type Lock = Readonly<Record<string, { readonly dev?: boolean; readonly dependencies?: object }>>;
 
 /** Takes the packages that d-engine needs from the repository's lock file. */
-const { packages: locked } = JSON.parse(readFileSync(path.join(root, "package-lock.json"), "utf8")) as { readonly packages: Lock };
+const { packages: locked } = JSON.parse(readFileSync(path.join(root, "package-lock.json"), "utf8")) as {
+  readonly packages: Lock;
+};
 const runtime = Object.keys(locked).filter((place) => place !== "" && locked[place]?.dev !== true);
 
 before(() => {
@@ -99,7 +101,9 @@ before(() => {
     dependencies: { "d-engine": `file:${own.filename}` },
   };
   writeFileSync(path.join(directory, "package.json"), JSON.stringify(manifest));
-  const { dependencies, bin } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8")) as Readonly<Record<string, object>>;
+  const { dependencies, bin } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8")) as Readonly<
+    Record<string, object>
+  >;
   const packages = {
     "": manifest,
     "node_modules/d-engine": { version: own.version, resolved: `file:${own.filename}`, dependencies, bin },
@@ -135,7 +139,15 @@ test("the published package contains the library, its types and its documents, b
     files.filter((file) => /\.test\.|end-to-end|\.node$|binding\.gyp|tsbuildinfo/.test(file)),
     [],
   );
-  for (const wanted of ["LICENSE", "README.md", "CHANGELOG.md", "SECURITY.md", "dist/index.js", "dist/index.d.ts", "docs/errors.md"])
+  for (const wanted of [
+    "LICENSE",
+    "README.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "dist/index.js",
+    "dist/index.d.ts",
+    "docs/errors.md",
+  ])
     assert.ok(files.includes(wanted), `${wanted} is there`);
   const manifest = JSON.parse(readFileSync(path.join(installed, "package.json"), "utf8")) as {
     readonly dependencies?: object;
@@ -161,7 +173,10 @@ test("the engine loads nothing but itself", () => {
   const seen = path.join(directory, "seen.txt");
   const hooks = `import { appendFileSync } from "node:fs"; export async function load(url, context, next) { if (url.includes("/node_modules/")) appendFileSync(${JSON.stringify(seen)}, url + "\\n"); return next(url, context); }`;
   writeFileSync(path.join(directory, "hooks.mjs"), hooks);
-  writeFileSync(path.join(directory, "register.mjs"), `import { register } from "node:module"; register("./hooks.mjs", import.meta.url);`);
+  writeFileSync(
+    path.join(directory, "register.mjs"),
+    `import { register } from "node:module"; register("./hooks.mjs", import.meta.url);`,
+  );
   run(process.execPath, ["--import", path.join(directory, "register.mjs"), "application.js"], { cwd: directory });
   const names = readFileSync(seen, "utf8")
     .trim()
@@ -175,11 +190,18 @@ test("the program is installed, runs, and finds what it needs", () => {
   assert.match(run(program, ["--version"], { cwd: directory }), /^etcd Version: 3\.\d+\.\d+\nd-engine: \d/);
   // The libraries that read the configuration are there, too.
   writeFileSync(path.join(directory, "d-engine.toml"), 'name = "n1"\n');
-  assert.match(run(program, ["config", "print", "--config-file", "d-engine.toml"], { cwd: directory }), /^name: n1 # d-engine.toml$/m);
+  assert.match(
+    run(program, ["config", "print", "--config-file", "d-engine.toml"], { cwd: directory }),
+    /^name: n1 # d-engine.toml$/m,
+  );
   assert.match(run("npx", ["--offline", "d-engine", "config", "check"], { cwd: directory }), /^ok$/m);
 });
 
-async function bundle(name: string, options: string, settings: BuildOptions & { readonly format: "esm" | "cjs" }): Promise<string> {
+async function bundle(
+  name: string,
+  options: string,
+  settings: BuildOptions & { readonly format: "esm" | "cjs" },
+): Promise<string> {
   const source = path.join(directory, `${name}.src.js`);
   writeFileSync(source, application(options));
   const outfile = path.join(directory, name, settings.format === "esm" ? "application.mjs" : "application.cjs");

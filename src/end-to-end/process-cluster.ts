@@ -184,7 +184,8 @@ export class NodeProcess<Order> {
 
   async ask<T>(order: Order | CommonOrder): Promise<T> {
     const child = this.#child;
-    if (child === undefined) throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${this.name} does not run` });
+    if (child === undefined)
+      throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${this.name} does not run` });
     const id = (this.#lastId += 1);
     return new Promise<T>((resolve, reject) => {
       this.#waiting.set(id, { resolve: resolve as (result: unknown) => void, reject });

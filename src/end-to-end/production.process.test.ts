@@ -232,7 +232,9 @@ test(
 
 test("the page's image starts with settings that the program accepts", { timeout: 60_000 }, async (context) => {
   const image = blockOf("Docker", "dockerfile");
-  const environment = Object.fromEntries([...image.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name = "", value = ""]) => [name, value]));
+  const environment = Object.fromEntries(
+    [...image.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name = "", value = ""]) => [name, value]),
+  );
   assert.deepEqual(Object.keys(environment), ["D_ENGINE_DATA_DIR"]);
   const [, words = ""] = /^docker run .* d-engine (serve .*)$/m.exec(blockOf("Docker", "sh").replaceAll("\\\n", " ")) ?? [];
   for (const started of ["serve", words]) {

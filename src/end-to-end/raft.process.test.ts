@@ -96,8 +96,14 @@ test(
         );
         for (const [at, balance] of one.entries()) {
           const certain = 1_000 + moved.certain[at]!;
-          assert.ok(balance >= certain - moved.perhapsOut[at]!, `${account(at)} holds ${balance}, of at least ${certain} acknowledged`);
-          assert.ok(balance <= certain + moved.perhapsIn[at]!, `${account(at)} holds ${balance}, of at most ${certain} acknowledged`);
+          assert.ok(
+            balance >= certain - moved.perhapsOut[at]!,
+            `${account(at)} holds ${balance}, of at least ${certain} acknowledged`,
+          );
+          assert.ok(
+            balance <= certain + moved.perhapsIn[at]!,
+            `${account(at)} holds ${balance}, of at most ${certain} acknowledged`,
+          );
         }
       }
       const unknown = moved.perhapsIn.reduce((sum, each) => sum + each, 0);

@@ -75,7 +75,12 @@ export class RecordedClients {
   async #run(name: string, node: TestNode, offset: number): Promise<void> {
     for (let count = offset; !this.#stopped; count += 1) {
       if (node.isRunning)
-        await this.call(name, node, this.#next(count), (["linearizable", "lease", "eventual"] as const)[count % 3] ?? "linearizable");
+        await this.call(
+          name,
+          node,
+          this.#next(count),
+          (["linearizable", "lease", "eventual"] as const)[count % 3] ?? "linearizable",
+        );
       await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   }
@@ -117,7 +122,9 @@ export class RecordedClients {
    * Reads the whole history of the data from each node, and checks all answers that the clients
    * got against it.
    */
-  async check(nodes: readonly TestNode[]): Promise<{ readonly operations: number; readonly unknown: number; readonly revision: number }> {
+  async check(
+    nodes: readonly TestNode[],
+  ): Promise<{ readonly operations: number; readonly unknown: number; readonly revision: number }> {
     let revision = 0;
     const [first] = nodes;
     if (first === undefined) throw new Error("no node to read from");
@@ -134,6 +141,10 @@ export class RecordedClients {
     const model = new DataModel();
     for (const change of JSON.parse(expected ?? "[]") as readonly DataChange[]) model.apply(change);
     checkLinearizability(this.operations, model);
-    return { operations: this.operations.length, unknown: this.operations.filter(({ outcome }) => outcome === "unknown").length, revision };
+    return {
+      operations: this.operations.length,
+      unknown: this.operations.filter(({ outcome }) => outcome === "unknown").length,
+      revision,
+    };
   }
 }

@@ -38,7 +38,10 @@ export async function main(): Promise<void> {
 test("the oldest TypeScript that is supported finds the types from CommonJS and from ES modules", { timeout: 600_000 }, (t) => {
   // docs/api.md and docs/production.md name this version.
   for (const page of ["api", "production"])
-    assert.match(readFileSync(new URL(`../../docs/${page}.md`, import.meta.url), "utf8"), /types need TypeScript\s+5\.7 or later/);
+    assert.match(
+      readFileSync(new URL(`../../docs/${page}.md`, import.meta.url), "utf8"),
+      /types need TypeScript\s+5\.7 or later/,
+    );
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
   write(directory, { "main.ts": TYPED });
@@ -54,11 +57,14 @@ test("the oldest TypeScript that is supported finds the types from CommonJS and 
   }
 });
 
-test("Jest's CommonJS tests load every entry of the package, and run an engine, a server and a cluster", { timeout: 600_000 }, (t) => {
-  const directory = toolsOrSkip(t);
-  if (directory === undefined) return;
-  write(directory, {
-    "engine.test.js": `
+test(
+  "Jest's CommonJS tests load every entry of the package, and run an engine, a server and a cluster",
+  { timeout: 600_000 },
+  (t) => {
+    const directory = toolsOrSkip(t);
+    if (directory === undefined) return;
+    write(directory, {
+      "engine.test.js": `
       const { mkdtempSync, rmSync } = require("node:fs");
       const { tmpdir } = require("node:os");
       const { join } = require("node:path");
@@ -111,6 +117,7 @@ test("Jest's CommonJS tests load every entry of the package, and run an engine, 
       test("the other entries are there", () => {
         expect([typeof RaftNode.open, typeof createMemoryStorage]).toEqual(["function", "function"]);
       });`,
-  });
-  assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);
-});
+    });
+    assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);
+  },
+);

@@ -39,7 +39,12 @@ import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
 import { RaftNode, type RaftNodeOptions } from "d-engine/raft";
 import { serve, type ServeOptions, type ServerTlsOptions } from "d-engine/server";
-import { openDiskStorage, openSegmentRecordStore, type DiskStorageOptions, type SegmentRecordStoreOptions } from "d-engine/storage";
+import {
+  openDiskStorage,
+  openSegmentRecordStore,
+  type DiskStorageOptions,
+  type SegmentRecordStoreOptions,
+} from "d-engine/storage";
 import { createTestCluster, type TestClusterOptions } from "d-engine/testing";
 
 /** The optional properties of T, each of them undefined. */
@@ -84,7 +89,12 @@ const limits: Undefined<NonNullable<EngineOptions["limits"]>> = {
   watchersMax: undefined,
   txnOpsMax: undefined,
 };
-const history: Undefined<HistoryOptions> = { ms: undefined, revisionsMin: undefined, revisionsMax: undefined, bytesMax: undefined };
+const history: Undefined<HistoryOptions> = {
+  ms: undefined,
+  revisionsMin: undefined,
+  revisionsMax: undefined,
+  bytesMax: undefined,
+};
 const peer: Undefined<PeerOptions> = {
   advertise: undefined,
   tls: undefined,
@@ -131,7 +141,12 @@ test("an engine and its calls ignore undefined options", async () => {
     const dataDir = path.join(directory, "data");
     const first = await Engine.open({ ...engineOptions, dataDir });
     await first.put("a", "1", put);
-    const restore: Undefined<RestoreOptions> = { bootstrap: undefined, name: undefined, bumpRevision: undefined, signal: undefined };
+    const restore: Undefined<RestoreOptions> = {
+      bootstrap: undefined,
+      name: undefined,
+      bumpRevision: undefined,
+      signal: undefined,
+    };
     await Engine.restore({ ...restore, dataDir: path.join(directory, "restored"), from: first.maintenance.backup(call) });
     await first.close();
 
@@ -227,8 +242,12 @@ test("certificates ignore undefined options", async () => {
     maxVersion: undefined,
   };
   const missing = { cert: "/no/such/certificate", key: "/no/such/key" };
-  const isMissing = (error: unknown): boolean => EngineError.is(error, "INVALID_ARGUMENT") && error.message.includes(missing.cert);
-  await assert.rejects(Engine.open({ dataDir: "memory:", peer: { listen: "127.0.0.1:0", tls: { ...links, ...missing } } }), isMissing);
+  const isMissing = (error: unknown): boolean =>
+    EngineError.is(error, "INVALID_ARGUMENT") && error.message.includes(missing.cert);
+  await assert.rejects(
+    Engine.open({ dataDir: "memory:", peer: { listen: "127.0.0.1:0", tls: { ...links, ...missing } } }),
+    isMissing,
+  );
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await assert.rejects(serve(engine, { listen: "127.0.0.1:0", tls: { ...clients, ...missing } }), isMissing);
   await engine.close();
@@ -248,7 +267,12 @@ test("the other entries ignore undefined options", async () => {
       tailBytesMax: undefined,
       onProgress: undefined,
     };
-    const storage = await openDiskStorage({ ...disk, directory: path.join(directory, "log"), unsafeNoFsync: true, thread: "worker" });
+    const storage = await openDiskStorage({
+      ...disk,
+      directory: path.join(directory, "log"),
+      unsafeNoFsync: true,
+      thread: "worker",
+    });
     await storage.close();
     const segments: Undefined<SegmentRecordStoreOptions> = { segmentBytes: undefined, fileSystem: undefined, random: undefined };
     await (await openSegmentRecordStore(path.join(directory, "store"), segments)).close();

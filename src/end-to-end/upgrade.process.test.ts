@@ -63,7 +63,10 @@ class Upgrade {
   }
 
   /** Starts each node again with this program, one after the other, while the others write. */
-  async roll(program: URL, { onDown, onUp }: { onDown?(node: Node): void; onUp?(node: Node): Promise<void> } = {}): Promise<void> {
+  async roll(
+    program: URL,
+    { onDown, onUp }: { onDown?(node: Node): void; onUp?(node: Node): Promise<void> } = {},
+  ): Promise<void> {
     for (const node of this.cluster.nodes) {
       await sleep(300);
       await this.stopWriting(node);
@@ -110,7 +113,10 @@ const levelsOf = (node: Node): Promise<FeatureLevelState> => node.ask({ kind: "f
 
 async function withUpgrade(
   run: (upgrade: Upgrade, next: URL) => Promise<void>,
-  { begins = () => PRESENT, ...more }: Pick<EngineOptions, "finishUpgradeAfterMs"> & { readonly begins?: (next: URL) => URL } = {},
+  {
+    begins = () => PRESENT,
+    ...more
+  }: Pick<EngineOptions, "finishUpgradeAfterMs"> & { readonly begins?: (next: URL) => URL } = {},
 ): Promise<void> {
   const { file, close } = await buildEdited(NEXT, "end-to-end/upgrade-process.ts");
   const next = pathToFileURL(file);
@@ -122,7 +128,11 @@ async function withUpgrade(
   }
 }
 
-async function withCluster(program: URL, engine: Partial<EngineOptions>, run: (upgrade: Upgrade) => Promise<void>): Promise<void> {
+async function withCluster(
+  program: URL,
+  engine: Partial<EngineOptions>,
+  run: (upgrade: Upgrade) => Promise<void>,
+): Promise<void> {
   const logs: LogRecord[] = [];
   const cluster = await ProcessCluster.create<UpgradeOrder>({
     nodes: 3,
@@ -140,48 +150,54 @@ async function withCluster(program: URL, engine: Partial<EngineOptions>, run: (u
   }
 }
 
-test("a cluster of version 0.1 is upgraded, rolled back and upgraded for good", { timeout: 180_000, skip: LACKS_HISTORY }, async (t) => {
-  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-earlier-"));
-  t.after(() => rmSync(directory, { recursive: true, force: true }));
-  const earlier = await buildEarlier("end-to-end/upgrade-process.ts", directory);
-  await withCluster(earlier, {}, async (upgrade) => {
-    const [n1, n2, n3] = upgrade.cluster.nodes as readonly [Node, Node, Node];
-    const backup = path.join(directory, "backup");
-    await n1.ask({ kind: "backup", file: backup });
-    await Engine.restore({ from: createReadStream(backup), dataDir: path.join(directory, "restored") });
-    // While n1 is the only one of its version, each version leads the other.
-    const leadInTurns = async (node: Node): Promise<void> => {
-      for (const leader of node === n1 ? [n1, n2] : []) {
-        await leader.ask({ kind: "lead" });
-        await sleep(500);
-      }
-    };
-    await upgrade.roll(PRESENT, { onUp: leadInTurns });
-    await upgrade.roll(earlier, { onUp: leadInTurns });
-    await upgrade.roll(PRESENT, {
-      onUp: async (node) => {
-        if (node !== n3) await assert.rejects(n1.ask({ kind: "finishUpgrade" }), /REFUSED.*an older version still runs/);
-      },
-    });
-    assert.deepEqual(await levelsOf(n2), { cluster: 1, newest: FEATURE_LEVEL, heldBackBy: [] });
+test(
+  "a cluster of version 0.1 is upgraded, rolled back and upgraded for good",
+  { timeout: 180_000, skip: LACKS_HISTORY },
+  async (t) => {
+    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-earlier-"));
+    t.after(() => rmSync(directory, { recursive: true, force: true }));
+    const earlier = await buildEarlier("end-to-end/upgrade-process.ts", directory);
+    await withCluster(earlier, {}, async (upgrade) => {
+      const [n1, n2, n3] = upgrade.cluster.nodes as readonly [Node, Node, Node];
+      const backup = path.join(directory, "backup");
+      await n1.ask({ kind: "backup", file: backup });
+      await Engine.restore({ from: createReadStream(backup), dataDir: path.join(directory, "restored") });
+      // While n1 is the only one of its version, each version leads the other.
+      const leadInTurns = async (node: Node): Promise<void> => {
+        for (const leader of node === n1 ? [n1, n2] : []) {
+          await leader.ask({ kind: "lead" });
+          await sleep(500);
+        }
+      };
+      await upgrade.roll(PRESENT, { onUp: leadInTurns });
+      await upgrade.roll(earlier, { onUp: leadInTurns });
+      await upgrade.roll(PRESENT, {
+        onUp: async (node) => {
+          if (node !== n3) await assert.rejects(n1.ask({ kind: "finishUpgrade" }), /REFUSED.*an older version still runs/);
+        },
+      });
+      assert.deepEqual(await levelsOf(n2), { cluster: 1, newest: FEATURE_LEVEL, heldBackBy: [] });
 
-    const [join, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
-    const log = (record: LogRecord): void => upgrade.onTold("n4", record);
-    const n4 = await Engine.open({ dataDir: path.join(directory, "n4"), name: "n4", peer: { listen: own["n4"]! }, join, log });
-    try {
-      await upgrade.logged(/takes new members only after its upgrade is finished/);
-      assert.equal(await n2.ask({ kind: "finishUpgrade" }), FEATURE_LEVEL);
-      await n4.waitReady({ timeoutMs: 30_000 });
-    } finally {
-      await n4.close();
-    }
-    assert.deepEqual(await upgrade.check(t), ["written"]);
-  });
-});
+      const [join, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+      const log = (record: LogRecord): void => upgrade.onTold("n4", record);
+      const n4 = await Engine.open({ dataDir: path.join(directory, "n4"), name: "n4", peer: { listen: own["n4"]! }, join, log });
+      try {
+        await upgrade.logged(/takes new members only after its upgrade is finished/);
+        assert.equal(await n2.ask({ kind: "finishUpgrade" }), FEATURE_LEVEL);
+        await n4.waitReady({ timeoutMs: 30_000 });
+      } finally {
+        await n4.close();
+      }
+      assert.deepEqual(await upgrade.check(t), ["written"]);
+    });
+  },
+);
 
 test("a rolling restart in which each member loses its disk fails no call", { timeout: 120_000 }, async (t) => {
   await withCluster(PRESENT, { ifWiped: "replace" }, async (upgrade) => {
-    await upgrade.roll(PRESENT, { onDown: ({ name }) => rmSync(path.join(upgrade.cluster.directory, name), { recursive: true }) });
+    await upgrade.roll(PRESENT, {
+      onDown: ({ name }) => rmSync(path.join(upgrade.cluster.directory, name), { recursive: true }),
+    });
     assert.deepEqual(await upgrade.check(t), ["written"]);
   });
 });
@@ -206,76 +222,90 @@ test("a rolling restart in which the new process starts first, as with pm2, fail
   });
 });
 
-test("an upgrade member by member fails no call, and once it is finished, older versions are refused", { timeout: 120_000 }, async (t) => {
-  await withUpgrade(async (upgrade, next) => {
-    const { cluster } = upgrade;
-    const [n1, n2, n3] = cluster.nodes as readonly [Node, Node, Node];
-    const directory = path.join(cluster.directory, "n3");
-    await upgrade.roll(next, {
-      onDown: (node) => {
-        if (node === n3) cpSync(directory, `${directory}-before`, { recursive: true, filter: (file) => !file.endsWith(".sock") });
-      },
-      onUp: async (node) => {
-        if (node === n3) return;
-        const older = node === n1 ? ["n2", "n3"] : ["n3"];
-        assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
-        await assert.rejects(
-          n2.ask({ kind: "finishUpgrade" }),
-          (error) => error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
-        );
-      },
+test(
+  "an upgrade member by member fails no call, and once it is finished, older versions are refused",
+  { timeout: 120_000 },
+  async (t) => {
+    await withUpgrade(async (upgrade, next) => {
+      const { cluster } = upgrade;
+      const [n1, n2, n3] = cluster.nodes as readonly [Node, Node, Node];
+      const directory = path.join(cluster.directory, "n3");
+      await upgrade.roll(next, {
+        onDown: (node) => {
+          if (node === n3)
+            cpSync(directory, `${directory}-before`, { recursive: true, filter: (file) => !file.endsWith(".sock") });
+        },
+        onUp: async (node) => {
+          if (node === n3) return;
+          const older = node === n1 ? ["n2", "n3"] : ["n3"];
+          assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
+          await assert.rejects(
+            n2.ask({ kind: "finishUpgrade" }),
+            (error) =>
+              error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
+          );
+        },
+      });
+      assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+      assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+      assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+      await sleep(300);
+      assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
+
+      await n3.close();
+      await assert.rejects(
+        n3.start(PRESENT),
+        new RegExp(`level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}`),
+      );
+      // Its directory as it was before the upgrade does not know of the level. But the others do.
+      renameSync(directory, `${directory}-after`);
+      renameSync(`${directory}-before`, directory);
+      await n3.start(PRESENT);
+      await upgrade.logged(
+        /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
+      );
+      await n3.kill();
+
+      const [addresses, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+      const options: EngineOptions = {
+        dataDir: path.join(cluster.directory, "n4"),
+        name: "n4",
+        thread: "inline",
+        peer: { listen: own["n4"]! },
+        join: addresses,
+      };
+      const n4 = new NodeProcess<UpgradeOrder>("n4", {
+        program: PRESENT,
+        args: [JSON.stringify(options)],
+        onTold: upgrade.onTold,
+      });
+      try {
+        await n4.start();
+        await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
+      } finally {
+        await n4.kill();
+      }
     });
-    assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
-    assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
-    assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
-    await sleep(300);
-    assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
+  },
+);
 
-    await n3.close();
-    await assert.rejects(
-      n3.start(PRESENT),
-      new RegExp(`level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}`),
-    );
-    // Its directory as it was before the upgrade does not know of the level. But the others do.
-    renameSync(directory, `${directory}-after`);
-    renameSync(`${directory}-before`, directory);
-    await n3.start(PRESENT);
-    await upgrade.logged(
-      /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
-    );
-    await n3.kill();
-
-    const [addresses, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
-    const options: EngineOptions = {
-      dataDir: path.join(cluster.directory, "n4"),
-      name: "n4",
-      thread: "inline",
-      peer: { listen: own["n4"]! },
-      join: addresses,
+test(
+  "an upgrade finishes by itself when all members have run the newer version for long enough",
+  { timeout: 120_000 },
+  async (t) => {
+    const finishes = async (upgrade: Upgrade, next: URL): Promise<void> => {
+      await upgrade.roll(next, {
+        onUp: async (node) => {
+          if (node.name !== "n3") assert.equal((await levelsOf(node)).cluster, FEATURE_LEVEL);
+        },
+      });
+      await upgrade.logged(/the feature level has risen/);
+      await sleep(300);
+      assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
     };
-    const n4 = new NodeProcess<UpgradeOrder>("n4", { program: PRESENT, args: [JSON.stringify(options)], onTold: upgrade.onTold });
-    try {
-      await n4.start();
-      await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
-    } finally {
-      await n4.kill();
-    }
-  });
-});
-
-test("an upgrade finishes by itself when all members have run the newer version for long enough", { timeout: 120_000 }, async (t) => {
-  const finishes = async (upgrade: Upgrade, next: URL): Promise<void> => {
-    await upgrade.roll(next, {
-      onUp: async (node) => {
-        if (node.name !== "n3") assert.equal((await levelsOf(node)).cluster, FEATURE_LEVEL);
-      },
-    });
-    await upgrade.logged(/the feature level has risen/);
-    await sleep(300);
-    assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
-  };
-  await withUpgrade(finishes, { finishUpgradeAfterMs: 1_000 });
-});
+    await withUpgrade(finishes, { finishUpgradeAfterMs: 1_000 });
+  },
+);
 
 test("a new cluster begins at the newest level that all its members know", { timeout: 60_000 }, async (t) => {
   const isNewest = async (upgrade: Upgrade): Promise<void> => {
@@ -290,6 +320,10 @@ test("all members can go back to the older version until the upgrade is finished
     await upgrade.roll(next);
     await upgrade.roll(PRESENT);
     assert.deepEqual(await upgrade.check(t), ["written"]);
-    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: FEATURE_LEVEL, newest: FEATURE_LEVEL, heldBackBy: [] });
+    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), {
+      cluster: FEATURE_LEVEL,
+      newest: FEATURE_LEVEL,
+      heldBackBy: [],
+    });
   });
 });

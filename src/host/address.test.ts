@@ -16,8 +16,35 @@ test("names, IPv4 and bracketed IPv6 addresses with a port are read", () => {
 });
 
 test("any other text is refused", () => {
-  const bad = ["", ":", ":80", "host", "host:", "host:-1", "host:65536", "host:1e3", "host:0x10", "::1:80", "[::1]", "[::1]:", "[nope]:1"];
-  bad.push("[]:1", "a b:1", "a/b:1", "-a:1", "a-:1", "a..b:1", "256.1.1.1:1", "1.2.3:1", "http://a:1", "a:1:2", "a:80 ", "\u0000:1");
+  const bad = [
+    "",
+    ":",
+    ":80",
+    "host",
+    "host:",
+    "host:-1",
+    "host:65536",
+    "host:1e3",
+    "host:0x10",
+    "::1:80",
+    "[::1]",
+    "[::1]:",
+    "[nope]:1",
+  ];
+  bad.push(
+    "[]:1",
+    "a b:1",
+    "a/b:1",
+    "-a:1",
+    "a-:1",
+    "a..b:1",
+    "256.1.1.1:1",
+    "1.2.3:1",
+    "http://a:1",
+    "a:1:2",
+    "a:80 ",
+    "\u0000:1",
+  );
   bad.push(`${"a".repeat(64)}:1`, `${"a.".repeat(200)}b:1`, "é:1", "user@host:1");
   for (const text of bad) assert.equal(parseAddress(text), undefined, JSON.stringify(text));
 });
@@ -31,9 +58,29 @@ test("formatAddress() gives the text that was read", () => {
 });
 
 test("isLoopback() is true for loopback hosts only", () => {
-  const inside = ["localhost", "LOCALHOST", "127.0.0.1", "127.9.8.7", "::1", "[::1]", "0:0:0:0:0:0:0:1", "::ffff:127.0.0.1", "0000::0001"];
+  const inside = [
+    "localhost",
+    "LOCALHOST",
+    "127.0.0.1",
+    "127.9.8.7",
+    "::1",
+    "[::1]",
+    "0:0:0:0:0:0:0:1",
+    "::ffff:127.0.0.1",
+    "0000::0001",
+  ];
   for (const host of inside) assert.equal(isLoopback(host), true, host);
-  const outside = ["0.0.0.0", "::", "10.0.0.1", "128.0.0.1", "localhost.example.com", "127.example.com", "::1:1", "1::", "::ffff:10.0.0.1"];
+  const outside = [
+    "0.0.0.0",
+    "::",
+    "10.0.0.1",
+    "128.0.0.1",
+    "localhost.example.com",
+    "127.example.com",
+    "::1:1",
+    "1::",
+    "::ffff:10.0.0.1",
+  ];
   outside.push("::10", "fe80::1%lo", "", "::127.0.0.1", "1::1");
   for (const host of outside) assert.equal(isLoopback(host), false, host);
 });

@@ -6,12 +6,15 @@ import { certificateRules, refusalByRules, type CertificateRules } from "./certi
 
 const NONE: CertificateRules = { names: undefined, hosts: undefined, revoked: new Set() };
 const HOSTS: readonly string[] = ["db-1.test", "*.apps.test", "10.0.0.1"];
-const certificate = new X509Certificate(makeCertificate({ name: "cn.test", kind: "client", hosts: HOSTS, lifeMs: 3_600_000 }, makeKey()));
+const certificate = new X509Certificate(
+  makeCertificate({ name: "cn.test", kind: "client", hosts: HOSTS, lifeMs: 3_600_000 }, makeKey()),
+);
 
 const isLetIn = (rules: Partial<CertificateRules>): boolean => refusalByRules(certificate, { ...NONE, ...rules }) === undefined;
 
 test("a certificate is accepted for any of its hosts, addresses and wildcards, but not for its common name", () => {
-  for (const host of ["db-1.test", "DB-1.test", "a.apps.test", "10.0.0.1"]) assert.ok(isLetIn({ hosts: ["other.test", host] }), host);
+  for (const host of ["db-1.test", "DB-1.test", "a.apps.test", "10.0.0.1"])
+    assert.ok(isLetIn({ hosts: ["other.test", host] }), host);
   for (const host of ["cn.test", "db-2.test", "apps.test", "a.b.apps.test", "10.0.0.2", "test"])
     assert.ok(!isLetIn({ hosts: [host] }), host);
 });

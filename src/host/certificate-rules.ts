@@ -32,10 +32,14 @@ export function certificateRules(rules: CertificateRules): CertificateRules | un
  * Returns why a certificate is refused, or undefined if it is accepted. `certificate` is undefined
  * if none was shown. Only the rules about names refuse that.
  */
-export function refusalByRules(certificate: X509Certificate | undefined, { names, hosts, revoked }: CertificateRules): string | undefined {
+export function refusalByRules(
+  certificate: X509Certificate | undefined,
+  { names, hosts, revoked }: CertificateRules,
+): string | undefined {
   if (certificate === undefined) return names === undefined && hosts === undefined ? undefined : "no certificate was shown";
   if (names !== undefined && !names.includes(commonName(certificate))) return "the common name of its certificate is not allowed";
-  if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host))) return "its certificate names no host that is allowed";
+  if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host)))
+    return "its certificate names no host that is allowed";
   for (let each: X509Certificate | undefined = certificate; each !== undefined; each = above(each))
     if (revoked.has(each.serialNumber)) return `its certificate is revoked: serial number ${each.serialNumber}`;
   return undefined;

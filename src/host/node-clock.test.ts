@@ -30,17 +30,21 @@ test("all threads of the process share the origin of the monotonic clock", async
   await worker.terminate();
 });
 
-test("elapsed time follows the monotonic clock, even if the wall clock is changed", { skip: process.platform !== "linux" }, (t) => {
-  const clock = createNodeClock();
-  const wallNow = Date.now;
-  t.after(() => (Date.now = wallNow));
-  const sleptMs = (): number => clock.elapsedNow!() - clock.now();
-  const before = sleptMs();
-  for (const setMs of [3_600_000, -3_600_000, 100]) {
-    Date.now = () => wallNow() + setMs;
-    for (let i = 0; i < 100; i++) assert.ok(Math.abs(sleptMs() - before) < 50, `${sleptMs() - before} ms of sleep`);
-  }
-});
+test(
+  "elapsed time follows the monotonic clock, even if the wall clock is changed",
+  { skip: process.platform !== "linux" },
+  (t) => {
+    const clock = createNodeClock();
+    const wallNow = Date.now;
+    t.after(() => (Date.now = wallNow));
+    const sleptMs = (): number => clock.elapsedNow!() - clock.now();
+    const before = sleptMs();
+    for (const setMs of [3_600_000, -3_600_000, 100]) {
+      Date.now = () => wallNow() + setMs;
+      for (let i = 0; i < 100; i++) assert.ok(Math.abs(sleptMs() - before) < 50, `${sleptMs() - before} ms of sleep`);
+    }
+  },
+);
 
 test("every process of a machine has the same name for the origin of the monotonic clock", () => {
   const module = new URL("./node-clock.js", import.meta.url).href;

@@ -63,7 +63,9 @@ test("all calls also work without syncing", () => {
 });
 
 test("a FileError of another copy of the package is known too", async () => {
-  const copy = (await import(`${new URL("./file-system.js", import.meta.url).href}?copy`)) as { readonly FileError: typeof FileError };
+  const copy = (await import(`${new URL("./file-system.js", import.meta.url).href}?copy`)) as {
+    readonly FileError: typeof FileError;
+  };
   const error = new copy.FileError({ operation: "write", path: "/a", errno: "ENOSPC" });
   assert.ok(!(error instanceof FileError));
   assert.ok(FileError.is(error));

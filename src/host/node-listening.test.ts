@@ -45,11 +45,15 @@ test("a server at one address cannot be reached at another", { skip: NO_IPV6 }, 
   assert.deepEqual([await isReached("127.0.0.1", port), await isReached("::1", port)], [true, false]);
 });
 
-test("a port that is in use at one of two addresses is refused, and the other address is closed again", { skip: NO_IPV6 }, async (t) => {
-  const { port } = await listening(t, { host: "::1", port: 0 });
-  await assert.rejects(listenAt(createServer, { host: "localhost", port }), { code: "EADDRINUSE" });
-  assert.equal(await isReached("127.0.0.1", port), false);
-});
+test(
+  "a port that is in use at one of two addresses is refused, and the other address is closed again",
+  { skip: NO_IPV6 },
+  async (t) => {
+    const { port } = await listening(t, { host: "::1", port: 0 });
+    await assert.rejects(listenAt(createServer, { host: "localhost", port }), { code: "EADDRINUSE" });
+    assert.equal(await isReached("127.0.0.1", port), false);
+  },
+);
 
 test("an address of another machine is refused", async () => {
   await assert.rejects(listenAt(createServer, { host: "192.0.2.1", port: 0 }), { code: "EADDRNOTAVAIL" });

@@ -10,6 +10,8 @@ test("the usable memory is less than that of the machine, and less than the heap
   assert.ok(usableMemory() > 16 * MIB && usableMemory() <= totalmem());
   const module = new URL("node-memory.js", import.meta.url).href;
   const script = `import { usableMemory } from ${JSON.stringify(module)}; console.log(usableMemory());`;
-  const told = execFileSync(process.execPath, ["--max-old-space-size=200", "--input-type=module", "-e", script], { encoding: "utf8" });
+  const told = execFileSync(process.execPath, ["--max-old-space-size=200", "--input-type=module", "-e", script], {
+    encoding: "utf8",
+  });
   assert.ok(Number(told) < 200 * MIB, told);
 });

@@ -100,7 +100,11 @@ test("writes go on when the leader changes, and each is applied once", async () 
 });
 
 test("a member that was away catches up from a snapshot, and its watches learn of it", async () => {
-  const cluster = await LocalCluster.create(names, { snapshotLogBytesMin: 64 << 10, logSegmentBytes: 128 << 10, historyRevisionsMax: 500 });
+  const cluster = await LocalCluster.create(names, {
+    snapshotLogBytesMin: 64 << 10,
+    logSegmentBytes: 128 << 10,
+    historyRevisionsMax: 500,
+  });
   try {
     const engines = await cluster.openAll();
     await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
@@ -113,7 +117,8 @@ test("a member that was away catches up from a snapshot, and its watches learn o
       await Promise.all(Array.from({ length: 100 }, (_, i) => leader.put(`bulk/${i}`, `${round} ${value}`)));
     const first = "000000000001.log";
     // The store is written after the log, so the log is discarded a little later.
-    for (let i = 0; i < 20_000 && readdirSync(cluster.dataDir(leader.name)).includes(first); i++) await leader.put("bulk/0", `19 ${value}`);
+    for (let i = 0; i < 20_000 && readdirSync(cluster.dataDir(leader.name)).includes(first); i++)
+      await leader.put("bulk/0", `19 ${value}`);
     const files = readdirSync(cluster.dataDir(leader.name));
     assert.ok(
       !files.includes(first) && files.some((file) => file.startsWith("store-")),
@@ -134,7 +139,11 @@ test("a member that was away catches up from a snapshot, and its watches learn o
 });
 
 test("a node that opens from its store and the log after it has every acknowledged write", async () => {
-  const cluster = await LocalCluster.create(["n1"], { snapshotLogBytesMin: 32 << 10, logSegmentBytes: 64 << 10, historyRevisionsMax: 200 });
+  const cluster = await LocalCluster.create(["n1"], {
+    snapshotLogBytesMin: 32 << 10,
+    logSegmentBytes: 64 << 10,
+    historyRevisionsMax: 200,
+  });
   try {
     let engine = await cluster.open("n1");
     for (let round = 0; round < 5; round++) {
@@ -202,7 +211,8 @@ test("a member with its directory of an earlier cluster is refused by the new on
     await Promise.all(engines.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     return engines;
   };
-  const idsOf = (engines: readonly LocalEngine[]): readonly string[] => engines.flatMap(({ clusterId, memberId }) => [clusterId, memberId]);
+  const idsOf = (engines: readonly LocalEngine[]): readonly string[] =>
+    engines.flatMap(({ clusterId, memberId }) => [clusterId, memberId]);
   try {
     const before = await openAll();
     await before[0]!.put("a", "1");
@@ -319,7 +329,9 @@ test("every member accepts the largest possible request, even if the leader allo
   const cluster = await LocalCluster.create(names);
   try {
     const generous = { limits: { requestBytesMax: 16 << 20 }, electionTimeoutMs: 2_000, heartbeatMs: 100 };
-    const opened = await Promise.all(names.map((name) => cluster.open(name, { ...generous, ...(name === "n1" ? { limits: {} } : {}) })));
+    const opened = await Promise.all(
+      names.map((name) => cluster.open(name, { ...generous, ...(name === "n1" ? { limits: {} } : {}) })),
+    );
     await Promise.all(opened.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     const largest = new Uint8Array((16 << 20) - 100).fill(7);
     for (const engine of opened.slice(1)) {

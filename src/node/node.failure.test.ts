@@ -25,9 +25,18 @@ function temporaryDirectory(): string {
 
 async function open(
   directory: string,
-  change: { readonly fileSystem?: FailingFileSystem; readonly node?: Partial<NodeOptions>; readonly environment?: Partial<Environment> },
+  change: {
+    readonly fileSystem?: FailingFileSystem;
+    readonly node?: Partial<NodeOptions>;
+    readonly environment?: Partial<Environment>;
+  },
 ): Promise<LocalEngine> {
-  const resolved = resolveOptions({ dataDir: join(directory, "data"), thread: "inline", electionTimeoutMs: 200, heartbeatMs: 20 });
+  const resolved = resolveOptions({
+    dataDir: join(directory, "data"),
+    thread: "inline",
+    electionTimeoutMs: 200,
+    heartbeatMs: 20,
+  });
   const options: NodeOptions = { ...resolved.node, logSegmentBytes: 64 << 10, snapshotLogBytesMin: 32 << 10, ...change.node };
   const environment: Environment = {
     ...createEnvironment(options, { thread: "inline", diskWorkerUrl: undefined }),
@@ -59,7 +68,8 @@ const faults: readonly (readonly [FileOperation, string])[] = [
 test("a log that is damaged by a power cut under unsafeNoFsync is refused, and the error says what to do", async () => {
   const directory = temporaryDirectory();
   const dataDir = join(directory, "data");
-  const open = (options: Partial<EngineOptions> = {}): Promise<Engine> => Engine.open({ dataDir, unsafeNoFsync: true, ...options });
+  const open = (options: Partial<EngineOptions> = {}): Promise<Engine> =>
+    Engine.open({ dataDir, unsafeNoFsync: true, ...options });
   const engine = await open();
   for (let i = 0; i < 20; i++) await engine.put("a", String(i));
   await engine.close();
@@ -74,7 +84,10 @@ test("a log that is damaged by a power cut under unsafeNoFsync is refused, and t
     EngineError.is(error, "CORRUPT") && error.message.includes("unsafeNoFsync") && advice.test(error.message);
   await assert.rejects(open(), isTold(/restore a backup/));
   await assert.rejects(open({ peer: { listen: "127.0.0.1:0" } }), isTold(/the other members go on/));
-  await assert.rejects(Engine.open({ dataDir }), (error) => EngineError.is(error, "CORRUPT") && !error.message.includes("unsafeNoFsync"));
+  await assert.rejects(
+    Engine.open({ dataDir }),
+    (error) => EngineError.is(error, "CORRUPT") && !error.message.includes("unsafeNoFsync"),
+  );
   rmSync(directory, { recursive: true });
 });
 
@@ -111,7 +124,9 @@ for (const [operation, errno] of faults) {
       const never = new Set<number>();
       let failed = false;
       for (let round = 0; round < 60 && !failed; round++) {
-        const results = await Promise.allSettled(Array.from({ length: 20 }, (_, i) => engine.put(`k${round * 20 + i}`, "v".repeat(500))));
+        const results = await Promise.allSettled(
+          Array.from({ length: 20 }, (_, i) => engine.put(`k${round * 20 + i}`, "v".repeat(500))),
+        );
         for (const [i, result] of results.entries()) {
           if (result.status === "fulfilled") acknowledged.add(round * 20 + i);
           else {
@@ -136,7 +151,11 @@ for (const [operation, errno] of faults) {
         }
       } else
         assert.ok(
-          operation === "read" || operation === "remove" || operation === "rename" || operation === "open" || operation === "syncDirectory",
+          operation === "read" ||
+            operation === "remove" ||
+            operation === "rename" ||
+            operation === "open" ||
+            operation === "syncDirectory",
         );
       await engine.close();
       const again = await open(directory, {});
@@ -198,7 +217,8 @@ test("a range that is under way gets an error when its node fails", async () => 
   const fileSystem = new FailingFileSystem();
   try {
     const engine = await open(directory, { fileSystem, node: { logSegmentBytes: 4 << 20, snapshotLogBytesMin: 64 << 20 } });
-    for (let round = 0; round < 3; round++) await Promise.all(Array.from({ length: 10_000 }, (_, i) => engine.put(`k${round}/${i}`, "")));
+    for (let round = 0; round < 3; round++)
+      await Promise.all(Array.from({ length: 10_000 }, (_, i) => engine.put(`k${round}/${i}`, "")));
     const ranges = Array.from({ length: 50 }, () =>
       engine.range({ all: true }, { keysOnly: true, sortBy: "modRevision", timeoutMs: Number.POSITIVE_INFINITY }),
     );
@@ -215,24 +235,32 @@ test("a range that is under way gets an error when its node fails", async () => 
   }
 });
 
-test("close() ends in time although the disk hangs and its thread cannot be ended", { skip: process.platform === "win32" }, async () => {
-  const directory = temporaryDirectory();
-  const dataDir = join(directory, "data");
-  const pipe = `${dataDir}.hang`;
-  const engine = await Engine.open({ dataDir, workerUrl: new URL("./test/hanging/worker.js", import.meta.url), closeTimeoutMs: 700 });
-  await engine.put("a", "1");
-  execFileSync("mkfifo", [pipe]);
-  const writing = engine.put("b", "1").then(
-    () => assert.fail("the write cannot have reached the disk"),
-    (error: unknown) => assert.ok(EngineError.is(error, "CLOSED") && error.mayHaveApplied, String(error)),
-  );
-  const began = performance.now();
-  await engine.close();
-  const tookMs = performance.now() - began;
-  await writing;
-  assert.ok(tookMs < 1_500, `${tookMs} ms`);
-  assert.equal(engine.state.kind, "closed");
-  // The disk works again, and the threads end.
-  closeSync(openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK));
-  rmSync(directory, { recursive: true, force: true });
-});
+test(
+  "close() ends in time although the disk hangs and its thread cannot be ended",
+  { skip: process.platform === "win32" },
+  async () => {
+    const directory = temporaryDirectory();
+    const dataDir = join(directory, "data");
+    const pipe = `${dataDir}.hang`;
+    const engine = await Engine.open({
+      dataDir,
+      workerUrl: new URL("./test/hanging/worker.js", import.meta.url),
+      closeTimeoutMs: 700,
+    });
+    await engine.put("a", "1");
+    execFileSync("mkfifo", [pipe]);
+    const writing = engine.put("b", "1").then(
+      () => assert.fail("the write cannot have reached the disk"),
+      (error: unknown) => assert.ok(EngineError.is(error, "CLOSED") && error.mayHaveApplied, String(error)),
+    );
+    const began = performance.now();
+    await engine.close();
+    const tookMs = performance.now() - began;
+    await writing;
+    assert.ok(tookMs < 1_500, `${tookMs} ms`);
+    assert.equal(engine.state.kind, "closed");
+    // The disk works again, and the threads end.
+    closeSync(openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK));
+    rmSync(directory, { recursive: true, force: true });
+  },
+);

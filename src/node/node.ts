@@ -38,7 +38,13 @@ import { FoundingReport } from "./members/founding-report.ts";
 import { JoinRequests } from "./members/joining.ts";
 import { LinkProblems } from "./members/link-problems.ts";
 import { LeaderProposals } from "./leading/leader-proposals.ts";
-import { FRAME_ANNOUNCE, FRAME_FULL_DISK, FRAME_PRIORITY, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_ANSWER } from "./frames/cluster-frames.ts";
+import {
+  FRAME_ANNOUNCE,
+  FRAME_FULL_DISK,
+  FRAME_PRIORITY,
+  FRAME_MOVE_LEADER,
+  FRAME_MOVE_LEADER_ANSWER,
+} from "./frames/cluster-frames.ts";
 import { LeadershipTransfers } from "./leading/leadership-transfers.ts";
 import {
   decodeStateWanted,
@@ -61,7 +67,13 @@ import { openState, type OpenedState } from "./open-state.ts";
 import { createOpeningReport } from "./context/opening-report.ts";
 import { Outage } from "./consensus/outage.ts";
 import { StatusReport } from "./state-reports.ts";
-import { FRAME_FORWARD, FRAME_FORWARD_ACK, FRAME_SNAPSHOT_ACK, FRAME_SNAPSHOT_BEGIN, FRAME_SNAPSHOT_CHUNK } from "./frames/peer-frames.ts";
+import {
+  FRAME_FORWARD,
+  FRAME_FORWARD_ACK,
+  FRAME_SNAPSHOT_ACK,
+  FRAME_SNAPSHOT_BEGIN,
+  FRAME_SNAPSHOT_CHUNK,
+} from "./frames/peer-frames.ts";
 import { NodeSession } from "./consensus/node-session.ts";
 import { OwnWrites } from "./consensus/own-writes.ts";
 import type {
@@ -147,7 +159,8 @@ export class Node {
     [FRAME_DATA_HASH]: (from, bytes, raft) => this.#dataCheck.onDataHash(from, bytes, raft),
     [FRAME_STATE_WANTED]: (from, bytes, raft, now) => {
       const index = decodeStateWanted(bytes) ?? Number.POSITIVE_INFINITY;
-      if (raft.progress().some(({ id }) => id === from) && this.#state.appliedIndex >= index) this.#snapshots.send(from, raft, now);
+      if (raft.progress().some(({ id }) => id === from) && this.#state.appliedIndex >= index)
+        this.#snapshots.send(from, raft, now);
     },
     [FRAME_PRIORITY]: (from, bytes, raft, now) => this.#priorities.onPriority(from, bytes, raft, now),
     [FRAME_FULL_DISK]: (from, bytes, _raft, now) => this.#fullMembers.onFullDisk(from, bytes, now),
@@ -215,7 +228,9 @@ export class Node {
       isCopyBehind: () => this.#snapshots.lag?.isLong === true,
       isLed: () => this.#raft?.leader !== undefined,
       session:
-        this.#state.kv === undefined ? undefined : new NodeSession({ now: () => this.#turnNow, write: (write) => this.#writeOwn(write) }),
+        this.#state.kv === undefined
+          ? undefined
+          : new NodeSession({ now: () => this.#turnNow, write: (write) => this.#writeOwn(write) }),
       send,
       fail,
     });
@@ -325,12 +340,18 @@ export class Node {
    * Recovers the data directory and takes part in the cluster. Rejects with the errors that
    * docs/api.md lists for Engine.open.
    */
-  static async open(environment: Environment, options: NodeOptions, deliver: (messages: readonly FromNode[]) => void): Promise<Node> {
+  static async open(
+    environment: Environment,
+    options: NodeOptions,
+    deliver: (messages: readonly FromNode[]) => void,
+  ): Promise<Node> {
     const report = createOpeningReport(environment.clock, deliver);
     const onProgress = ({ bytes, bytesMax }: DiskProgress): void => report("replaying", bytesMax === 0 ? 1 : bytes / bytesMax);
-    const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, onProgress }).catch((error: unknown) => {
-      throw explainUnsynced(error, options);
-    });
+    const storage = await environment
+      .openStorage({ unsafeNoFsync: options.unsafeNoFsync, onProgress })
+      .catch((error: unknown) => {
+        throw explainUnsynced(error, options);
+      });
     let opened: OpenedState | undefined;
     try {
       const { identity, log } = await recoverMember(storage, options, environment);
@@ -710,7 +731,8 @@ export class Node {
     this.#state.trust?.(isRight, wrongDataError);
     if (!isRight) for (const part of [this.#proposals, this.#reads]) part.failAll(wrongDataError);
     const { name } = identity;
-    if (isRight) this.#outbox.push({ kind: "log", level: "info", message: "the data of this member are right again", fields: { name } });
+    if (isRight)
+      this.#outbox.push({ kind: "log", level: "info", message: "the data of this member are right again", fields: { name } });
   }
 
   #publish(): void {

@@ -48,7 +48,12 @@ export function openState(parts: OpenStateOptions): Promise<(host: StateHost) =>
   return parts.options.stateMachine === undefined ? openKvState(parts) : openUserState(parts);
 }
 
-async function openKvState({ environment, options, storage, onProgress }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
+async function openKvState({
+  environment,
+  options,
+  storage,
+  onProgress,
+}: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   const { clock, random } = environment;
   const { watchersMax, answerBytesMax = ANSWER_BYTES_MAX } = options;
   const machine = await restoreMachine(storage, options, random, onProgress);

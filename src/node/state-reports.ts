@@ -176,7 +176,8 @@ export class StatusReport {
       memberId: identity.memberId,
       // Until this member is active, another founding may take the place of the one that it holds.
       clusterId: identity.phase === "active" ? identity.clusterId : "",
-      role: role === "preCandidate" ? "candidate" : role === "follower" && raft !== undefined && !raft.isVoter() ? "learner" : role,
+      role:
+        role === "preCandidate" ? "candidate" : role === "follower" && raft !== undefined && !raft.isVoter() ? "learner" : role,
       term: raft?.term ?? 0,
       leader,
       ready: inTerm && phase === "open",

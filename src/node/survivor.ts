@@ -57,7 +57,8 @@ export interface Survivor extends Beginning {
 export async function readSurvivor(storage: Storage, random: Random, pause: () => Promise<void>): Promise<Survivor> {
   const { identity: bytes, log } = storage.recovered;
   const identity = bytes === undefined ? undefined : decodeIdentity(bytes);
-  if (identity === undefined || log === undefined) throw invalidArgument("from", "it holds no member that has taken part in a cluster");
+  if (identity === undefined || log === undefined)
+    throw invalidArgument("from", "it holds no member that has taken part in a cluster");
   if (identity.state === "user") {
     const what = { what: "state machine", found: "a state machine of your own (d-engine/raft)", supported: "key-value data" };
     throw new EngineError(

@@ -24,7 +24,10 @@ for (const { version, program } of [{ version: undefined, program: "ours" }, ...
     });
     const isAtLeader = async (): Promise<boolean> => {
       const { members, leader } = await client.members();
-      return members.every((each) => each.clientAddresses.length > 0) && members.find(({ id }) => id === leader)?.name === `n${linked + 1}`;
+      return (
+        members.every((each) => each.clientAddresses.length > 0) &&
+        members.find(({ id }) => id === leader)?.name === `n${linked + 1}`
+      );
     };
     const next = batchesOf(client.watch({ all: true }));
     const acknowledged: string[] = [];
@@ -59,7 +62,8 @@ for (const { version, program } of [{ version: undefined, program: "ours" }, ...
     );
     const compared = client.txn({ compare: [{ key: "k0", exists: true }] }, { timeoutMs: 100 });
     await assert.rejects(compared, { mayHaveApplied: false }, "without a majority, nobody can say whether a comparison holds");
-    const isRefusedAtOnce = (error: unknown): boolean => EngineError.is(error, "UNAVAILABLE") && error.details.reason === "noQuorum";
+    const isRefusedAtOnce = (error: unknown): boolean =>
+      EngineError.is(error, "UNAVAILABLE") && error.details.reason === "noQuorum";
     await until(() => client.put("late", "", { timeoutMs: 100 }).then(() => false, isRefusedAtOnce), 30_000);
   });
 }
@@ -97,6 +101,9 @@ test("d-engine/client loads no node and no server, starts a thread only for a le
     await client.close();
     console.log("threads", before, threads);`);
   assert.match(output, /remote\/routing\/router\.js[^]*threads 0 1/);
-  assert.doesNotMatch(output, /dist\/(server\/|api\/services|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js|.*worker)/);
+  assert.doesNotMatch(
+    output,
+    /dist\/(server\/|api\/services|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js|.*worker)/,
+  );
   assert.doesNotMatch(run(`await import("d-engine");`), /dist\/(rpc|api|remote\/(?!connect\.js))/);
 });

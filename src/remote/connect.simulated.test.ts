@@ -220,7 +220,10 @@ test("close() of a remote client releases its locks, and ends its calls even if 
 test("a remote client changes the members, and can remove the one to which it is linked", async (context) => {
   const { cluster, client, leader } = await begin(context);
   const { id } = await client.cluster.add({ peerAddress: "n4:7000", role: "learner" });
-  assert.equal((await client.cluster.updateAddress(id, "n5:7000")).members.find((each) => each.id === id)?.peerAddress, "n5:7000");
+  assert.equal(
+    (await client.cluster.updateAddress(id, "n5:7000")).members.find((each) => each.id === id)?.peerAddress,
+    "n5:7000",
+  );
   await assert.rejects(client.cluster.promote(id), { code: "REFUSED" });
   assert.equal((await client.cluster.remove(id)).members.length, 3);
   assert.equal((await client.cluster.remove(cluster.engine(leader).memberId)).members.length, 2);

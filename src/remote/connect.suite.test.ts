@@ -38,13 +38,24 @@ for (const { version, program } of TESTED_ETCDS) {
     // An etcd has no counters. etcd-link.test.ts shows that they are refused.
     for (const { name, run } of clientSuite.filter((each) => !counterSuite.includes(each))) {
       await context.test(name, { timeout: 60_000 }, async (context) => {
-        const client = await connected(context, { endpoints: addresses, connectTimeoutMs: 10_000, timeoutMs: 30_000, thread: "inline" });
+        const client = await connected(context, {
+          endpoints: addresses,
+          connectTimeoutMs: 10_000,
+          timeoutMs: 30_000,
+          thread: "inline",
+        });
         await client.delete({ all: true });
         await Promise.allSettled((await client.leases.list()).map((id) => client.leases.revoke(id)));
-        const feature = Object.entries(version === "3.4" ? LACKING_IN_3_4 : LACKING).find(([beginning]) => name.startsWith(beginning))?.[1];
+        const feature = Object.entries(version === "3.4" ? LACKING_IN_3_4 : LACKING).find(([beginning]) =>
+          name.startsWith(beginning),
+        )?.[1];
         if (feature === undefined) await run(client, "etcd");
         else
-          await assert.rejects(run(client, "etcd"), { code: "UNSUPPORTED", details: { feature, server: "etcd" }, mayHaveApplied: false });
+          await assert.rejects(run(client, "etcd"), {
+            code: "UNSUPPORTED",
+            details: { feature, server: "etcd" },
+            mayHaveApplied: false,
+          });
       });
     }
   });

@@ -41,7 +41,14 @@ async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promi
 test("connect() refuses bad options, and shows no secret in its errors", async () => {
   const endpoints = ["127.0.0.1:1"];
   const auths = ["secret", { username: "u" }, { token: "secret\n" }, { token: "secret", password: "secret" }, null];
-  const more = [{ protocol: "grpc" }, { timeout: 1 }, { silenceMsMax: 0 }, { connectTimeoutMs: Number.NaN }, { log: 1 }, { thread: "" }];
+  const more = [
+    { protocol: "grpc" },
+    { timeout: 1 },
+    { silenceMsMax: 0 },
+    { connectTimeoutMs: Number.NaN },
+    { log: 1 },
+    { thread: "" },
+  ];
   const tlses = [false, null, { cert: "x" }, { ca: "/no/such/file" }, { cert: MEMBER_TLS.cert, key: STRANGER_TLS.key }];
   for (const options of [
     ...[undefined, null, 7, "", "host", {}, { endpoints: [] }, { endpoints: "a:1" }, { endpoints: [1] }],
@@ -62,7 +69,11 @@ test("connect() passes over dead and hung endpoints, and names each if none answ
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), failed);
   const { address } = await startServed(context, {}, INLINE);
   const begun = performance.now();
-  const client = await connected(context, { endpoints: [...endpoints, address], ...PATIENT, log: () => assert.fail("a bad logger") });
+  const client = await connected(context, {
+    endpoints: [...endpoints, address],
+    ...PATIENT,
+    log: () => assert.fail("a bad logger"),
+  });
   await client.put("k", "v");
   assert.ok(performance.now() - begun < PATIENT.connectTimeoutMs);
 });
@@ -83,7 +94,11 @@ test("an error through connect() has the stack of its caller", async (context) =
 });
 
 test("writes are applied once over cut and half-open connections, and the given endpoint stays in use", async (context) => {
-  const { address: direct, engine } = await startServed(context, { advertise: [`http://${await hungEndpoint(context)}`] }, INLINE);
+  const { address: direct, engine } = await startServed(
+    context,
+    { advertise: [`http://${await hungEndpoint(context)}`] },
+    INLINE,
+  );
   const { relay, address } = await relayed(context, direct);
   const client = await connected(context, { endpoints: [address], ...PATIENT, silenceMsMax: 400 });
   const next = batchesOf(client.watch("n"));
@@ -173,7 +188,9 @@ test("a client with TLS never dials a discovered address without it, and trusts 
   internalsOf(engine)!.addresses.add(told);
   await until(async () => (await engine.members()).members[0]!.clientAddresses.includes(told[0]!));
   const options = { endpoints: [direct], auth: { username: "u", password: "p" }, ...PATIENT };
-  await assert.rejects(connect({ ...options, tls: { ca: STRANGER_TLS.ca, cert, key }, connectTimeoutMs: 100 }), { code: "UNAVAILABLE" });
+  await assert.rejects(connect({ ...options, tls: { ca: STRANGER_TLS.ca, cert, key }, connectTimeoutMs: 100 }), {
+    code: "UNAVAILABLE",
+  });
   const client = await connected(context, { ...options, tls: { ca, cert, key } });
   await client.put("k", "v");
   await engine.close();
@@ -188,7 +205,9 @@ test("another cluster at a discovered address is not used", async (context) => {
   await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
   const client = await connected(context, address);
   await server.close();
-  await until(async () => /another cluster/.test(String(await client.put("k", "v", { timeoutMs: 50 }).catch((error: unknown) => error))));
+  await until(async () =>
+    /another cluster/.test(String(await client.put("k", "v", { timeoutMs: 50 }).catch((error: unknown) => error))),
+  );
   assert.equal(await stranger.engine.get("k"), undefined);
 });
 

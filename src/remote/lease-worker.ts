@@ -49,7 +49,12 @@ if (port !== null) {
   };
   const dial = createDial(settings, credentials, clock);
   const router = new Router({ ...settings, clock, random: createNodeRandom(), dial, addresses }, listener);
-  const renewals = new Renewals({ clock, log, write: (write) => router.write(write), onLost: (call) => tell({ kind: "lost", call }) });
+  const renewals = new Renewals({
+    clock,
+    log,
+    write: (write) => router.write(write),
+    onLost: (call) => tell({ kind: "lost", call }),
+  });
   port.on("message", (order: LeaseWorkerOrder) => {
     if ("token" in order) credentials.token = order.token;
     else renewals.take(order);

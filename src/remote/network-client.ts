@@ -13,7 +13,8 @@ export function connectOverNetwork(options: ConnectOptions | string): Promise<Cl
   const settings = resolveConnectOptions(options);
   const clock = createNodeClock();
   const credentials = new Credentials(settings, clock);
-  const startThread: RemoteHost["startThread"] = (addresses, events) => startLeaseThread(settings, credentials, addresses, events);
+  const startThread: RemoteHost["startThread"] = (addresses, events) =>
+    startLeaseThread(settings, credentials, addresses, events);
   return openRemoteClient(settings, {
     clock,
     random: createNodeRandom(),

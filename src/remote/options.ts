@@ -87,7 +87,8 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   checkNumber(connectTimeoutMs, "connectTimeoutMs", TIME_BOUNDS);
   checkNumber(silenceMsMax, "silenceMsMax", TIME_BOUNDS);
   checkTimeout(timeoutMs);
-  if (log !== undefined && typeof log !== "function") throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
+  if (log !== undefined && typeof log !== "function")
+    throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
   return {
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
     tls: tls === undefined || tls === true ? {} : checkedTls(tls),
@@ -132,7 +133,10 @@ function checkedAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
     const isAlone = username === undefined && password === undefined;
     if (isAlone && (isToken(token) || typeof token === "function")) return { token: token as string | (() => string) };
   }
-  throw invalidArgument("auth", "it must be { username, password }, or { token } with printable ASCII or a function that returns it");
+  throw invalidArgument(
+    "auth",
+    "it must be { username, password }, or { token } with printable ASCII or a function that returns it",
+  );
 }
 
 /** Tells whether a value can stand in the header of a request. */

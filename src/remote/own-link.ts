@@ -108,7 +108,11 @@ class OwnLink implements MemberLink, CallStreamListener {
 /** Throws if a part is missing that is used later, where nobody could catch the error. */
 function checkedStatus(status: NodeStatus): NodeStatus {
   const { state, members } = status;
-  if (typeof state.kind !== "string" || state.kind === "failed" || (state.kind === "full" && typeof state.error.message !== "string"))
+  if (
+    typeof state.kind !== "string" ||
+    state.kind === "failed" ||
+    (state.kind === "full" && typeof state.error.message !== "string")
+  )
     throw new TypeError("its state is not that of a member that serves");
   demandAll("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
   demandAll("number", [status.term, members.index, members.featureLevel]);

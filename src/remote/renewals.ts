@@ -101,7 +101,11 @@ export class Renewals implements RenewalThreadEvents {
   }
 
   onGone(reason: string): void {
-    this.#options.log({ level: "error", message: "the thread that renews leases has ended: this thread renews them", fields: { reason } });
+    this.#options.log({
+      level: "error",
+      message: "the thread that renews leases has ended: this thread renews them",
+      fields: { reason },
+    });
     if (this.#isHandedOver) for (const keep of this.#kept.values()) this.#keeper.keep(keep);
     this.#stopThread();
     this.#arm();

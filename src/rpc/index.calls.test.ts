@@ -53,7 +53,10 @@ test("Aborting a signal cancels the call on both sides, with the signal's reason
   controller.abort(reason);
   await assert.rejects(call, { code: GrpcStatus.CANCELLED, cause: reason, mayHaveRun: true });
   await until(() => seen.cancelled === 1 && server.runningCalls === 0);
-  await assert.rejects(client.unary(Echo, EMPTY, { signal: controller.signal }), { code: GrpcStatus.CANCELLED, mayHaveRun: false });
+  await assert.rejects(client.unary(Echo, EMPTY, { signal: controller.signal }), {
+    code: GrpcStatus.CANCELLED,
+    mayHaveRun: false,
+  });
   assert.equal(client.calls, 0);
 });
 
@@ -183,7 +186,10 @@ test("Handlers without a promise keep their call open until they end it", async 
   const got: string[] = [];
   server.add({ ...Chat, path: "/test.Raw/Push" }, (found) => {
     call = found;
-    found.listen({ onMessage: (message) => got.push(Buffer.from(message).toString()), onEnd: (error) => got.push(String(error)) });
+    found.listen({
+      onMessage: (message) => got.push(Buffer.from(message).toString()),
+      onEnd: (error) => got.push(String(error)),
+    });
   });
   const client = startClient(context, port);
   const stream = client.stream(rawMethod("Push", "bidi"));
@@ -211,7 +217,9 @@ test("A stream of responses ends after its last message, or with the error of it
   let messages = 0;
   for await (const _ of client.serverStream(Flood, request)) messages++;
   assert.equal(messages, 5);
-  await assert.rejects(onlyResponse(client.serverStream(rawMethod("Nothing", "serverStream"), EMPTY)), { code: GrpcStatus.UNIMPLEMENTED });
+  await assert.rejects(onlyResponse(client.serverStream(rawMethod("Nothing", "serverStream"), EMPTY)), {
+    code: GrpcStatus.UNIMPLEMENTED,
+  });
 });
 
 test("Codecs that throw fail their call, on each side and in each direction", async (context) => {
@@ -255,7 +263,9 @@ test("Callbacks that throw fail their call and nothing else", async (context) =>
   badEnd.cancel();
   const session = connectHttp2(`http://127.0.0.1:${port}`);
   context.after(() => session.destroy());
-  const status = await new Promise((resolve) => session.request({ ":path": "/" }).on("response", (found) => resolve(found[":status"])));
+  const status = await new Promise((resolve) =>
+    session.request({ ":path": "/" }).on("response", (found) => resolve(found[":status"])),
+  );
   assert.deepEqual([status, seen.failures.length], [500, 3]);
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
   await until(() => server.runningCalls === 0);

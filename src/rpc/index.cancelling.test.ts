@@ -71,7 +71,10 @@ const KINDS: readonly (readonly [string, Begin])[] = [
 
 function begin(way: Way, client: RpcClient, start: Begin): Running {
   const controller = new AbortController();
-  const { call, done } = start(client, way === "signal" ? { signal: controller.signal } : way === "deadline" ? { timeoutMs: 1 } : {});
+  const { call, done } = start(
+    client,
+    way === "signal" ? { signal: controller.signal } : way === "deadline" ? { timeoutMs: 1 } : {},
+  );
   return {
     done,
     cancel: () => {

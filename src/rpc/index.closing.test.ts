@@ -23,7 +23,12 @@ test("A client that reads slowly gets the whole answer of a server that is closi
   server.accept(socket as unknown as Socket);
   const peer = new HeaderBlocks();
   socket.push(
-    Buffer.concat([CLIENT_PREFACE, frame(settings, 0, 0), frame(settings, 1, 0), frame(headers, 4, 1, peer.request("/test.Raw/Echo"))]),
+    Buffer.concat([
+      CLIENT_PREFACE,
+      frame(settings, 0, 0),
+      frame(settings, 1, 0),
+      frame(headers, 4, 1, peer.request("/test.Raw/Echo")),
+    ]),
   );
   socket.push(frame(data, 1, 1, grpcMessage(Buffer.alloc(10_000, 7))));
   await until(() => socket.writableLength > 10_000);

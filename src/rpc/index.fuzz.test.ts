@@ -42,16 +42,26 @@ function randomFrame(random: (max: number) => number, peer: RawPeer): Buffer {
     case 0:
     case 1: {
       const path = ["/test.Raw/Echo", "/test.Raw/Count", "/test.Raw/Chat", "/test.Raw/Hang", "/test.Raw/Flood", "/x"][random(6)]!;
-      const extra = [[], ["grpc-timeout", "5m"], ["grpc-encoding", "gzip"], ["x-a-bin", "%"], ["content-length", "5"], [":path", "/"]][
-        random(6)
-      ]!;
+      const extra = [
+        [],
+        ["grpc-timeout", "5m"],
+        ["grpc-encoding", "gzip"],
+        ["x-a-bin", "%"],
+        ["content-length", "5"],
+        [":path", "/"],
+      ][random(6)]!;
       return frame(FrameType.headers, flags | 4, streamId, peer.request(path, ...extra));
     }
     case 2:
       return frame(FrameType.headers, flags, streamId, randomBytes(random, random(40)));
     case 3:
     case 4:
-      return frame(FrameType.data, flags, streamId, grpcMessage(randomBytes(random, random(50)), random(8) === 0 ? random(256) : 0));
+      return frame(
+        FrameType.data,
+        flags,
+        streamId,
+        grpcMessage(randomBytes(random, random(50)), random(8) === 0 ? random(256) : 0),
+      );
     case 5:
       return frame(FrameType.data, flags, streamId, randomBytes(random, random(300)));
     case 6:
@@ -149,7 +159,8 @@ for (const [name, make] of [
   ],
   [
     "damaged traffic",
-    (random: (max: number) => number, peer: RawPeer) => damage(random, goodTraffic(peer), random(3) === 0 ? 0 : CLIENT_PREFACE.length),
+    (random: (max: number) => number, peer: RawPeer) =>
+      damage(random, goodTraffic(peer), random(3) === 0 ? 0 : CLIENT_PREFACE.length),
   ],
 ] as const) {
   test(`A server survives ${name}`, async (context) => {
@@ -194,7 +205,8 @@ test("A client survives random frames and damaged traffic from a server", async 
       ]).flat(),
     );
     const greeting = frame(FrameType.settings, 0, 0);
-    const bytes = random(2) === 0 ? damage(random, answer, 0) : Buffer.concat(Array.from({ length: 30 }, () => randomFrame(random, peer)));
+    const bytes =
+      random(2) === 0 ? damage(random, answer, 0) : Buffer.concat(Array.from({ length: 30 }, () => randomFrame(random, peer)));
     socket.write(greeting);
     socket.once("data", () => {
       setImmediate(() => {

@@ -27,7 +27,10 @@ test("An encoder that returns no bytes fails its call", async (context) => {
       message: "the response message cannot be encoded",
     });
   }
-  await assert.rejects(client.unary({ ...Echo, encodeRequest: nothing }, EMPTY), { code: GrpcStatus.INTERNAL, mayHaveRun: false });
+  await assert.rejects(client.unary({ ...Echo, encodeRequest: nothing }, EMPTY), {
+    code: GrpcStatus.INTERNAL,
+    mayHaveRun: false,
+  });
   const call = client.stream({ ...Count, encodeRequest: nothing });
   assert.throws(() => call.send(EMPTY), { name: "TypeError", message: "an encoder must return a Uint8Array" });
   call.cancel();
@@ -106,7 +109,8 @@ test("A handler learns that its message could not be encoded when it waits to se
 test("Invalid TLS options make calls reject, and no call keeps waiting", async (context) => {
   const client = new RpcClient({ endpoints: ["https://127.0.0.1:1"], tls: { cert: "none", key: "none" } });
   context.after(() => client.close());
-  for (let i = 0; i < 2; i++) await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
+  for (let i = 0; i < 2; i++)
+    await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
   assert.deepEqual([client.calls, client.connections], [0, 0]);
 });
 
@@ -193,7 +197,9 @@ test("A plain response refuses headers of HTTP/1.1 connections and invalid statu
   const { connect } = await import("node:http2");
   const session = connect(`https://127.0.0.1:${port}`, { ca: CERTIFICATE });
   context.after(() => session.destroy());
-  const status = await new Promise((resolve) => session.request({ ":path": "/" }).on("response", (found) => resolve(found[":status"])));
+  const status = await new Promise((resolve) =>
+    session.request({ ":path": "/" }).on("response", (found) => resolve(found[":status"])),
+  );
   assert.equal(status, 204);
   assert.deepEqual(errors, [...Array<string>(4).fill("TypeError"), ...Array<string>(4).fill("RangeError")]);
   assert.equal(more, false);

@@ -87,7 +87,20 @@ for (const isTls of [false, true]) {
   test(`h2load calls${isTls ? " under TLS" : ""}, and all succeed`, { skip: skips.h2load }, async (context) => {
     const { port, server } = await startServer(context, isTls ? { tls: { cert: CERTIFICATE, key: KEY } } : {});
     const request = temporaryFile(context, grpcMessage(Buffer.alloc(100)));
-    const args = ["-n", "20000", "-c", "10", "-m", "50", "-d", request, "-H", "content-type: application/grpc", "-H", "te: trailers"];
+    const args = [
+      "-n",
+      "20000",
+      "-c",
+      "10",
+      "-m",
+      "50",
+      "-d",
+      request,
+      "-H",
+      "content-type: application/grpc",
+      "-H",
+      "te: trailers",
+    ];
     const { output } = await run("h2load", [...args, `${isTls ? "https" : "http"}://127.0.0.1:${port}/test.Raw/Echo`]);
     assert.match(output, /20000 succeeded, 0 failed, 0 errored/, output);
     assert.equal(server.runningCalls, 0);
@@ -108,12 +121,15 @@ test("h2spec finds no violation of RFC 9113", { skip: skips.h2spec }, async (con
     limits: { concurrentStreamsMax: 20 },
     // The answer comes in a later turn, because some cases need a stream that is open for a
     // moment.
-    onHttpRequest: (exchange) => void setTimeout(() => exchange.respond(200, { "content-type": "text/plain" }, Buffer.from("hello")), 20),
+    onHttpRequest: (exchange) =>
+      void setTimeout(() => exchange.respond(200, { "content-type": "text/plain" }, Buffer.from("hello")), 20),
   });
   context.after(() => server.close());
   const port = await server.listen();
   const { output } = await run(h2spec, ["-h", "127.0.0.1", "-p", String(port), "-o", "3"]);
-  const failed = [...output.matchAll(/\u00c3\u0097 \d+: (.*)|\u00d7 \d+: (.*)/g)].map((match) => (match[1] ?? match[2] ?? "").trim());
+  const failed = [...output.matchAll(/\u00c3\u0097 \d+: (.*)|\u00d7 \d+: (.*)/g)].map((match) =>
+    (match[1] ?? match[2] ?? "").trim(),
+  );
   assert.match(output, /\d+ tests, \d+ passed/);
   assert.deepEqual(
     failed.filter((name) => !H2SPEC_FAILURES.has(name)),

@@ -10,7 +10,10 @@ test("a wildcard address is replaced by the host at which other members find thi
 });
 
 test("the cluster is not told wildcard addresses", () => {
-  assert.deepEqual(announced(["http://0.0.0.0:1", "http://[::]:2", "http://a:3", "https://[::1]:4"]), ["http://a:3", "https://[::1]:4"]);
+  assert.deepEqual(announced(["http://0.0.0.0:1", "http://[::]:2", "http://a:3", "https://[::1]:4"]), [
+    "http://a:3",
+    "https://[::1]:4",
+  ]);
 });
 
 test("at most 16 URLs of 256 bytes can be advertised", () => {

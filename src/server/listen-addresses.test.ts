@@ -33,22 +33,29 @@ function get(socketPath: string, target: string): Promise<string> {
   });
 }
 
-void test("gRPC and HTTP are served on a socket in the file system, which is removed with the server", { skip }, async (context) => {
-  const socket = path.join(await directoryOf(context), "client.sock");
-  const { engine, server, client, address } = await startServed(context, { listen: ["127.0.0.1:0", `unix://${socket}`], frontEnds: 2 });
-  assert.deepEqual(server.addresses, [address, `unix:${socket}`]);
-  const local = new WireClient(context, `unix:${socket}`);
-  await local.call("etcdserverpb.KV", "Put", { key: bytes("a"), value: bytes("1") });
-  assert.equal((await client.call("etcdserverpb.KV", "Range", { key: bytes("a") })).count, 1);
-  assert.equal(await get(socket, "/kv/a"), "1");
-  // The socket is left out, because other machines cannot reach it.
-  const [member] = (await local.call("etcdserverpb.Cluster", "MemberList", {})).members;
-  assert.deepEqual(member?.clientURLs, [`http://${address}`]);
-  await assert.rejects(serve(engine, { listen: `unix:${socket}` }), { code: "IN_USE" });
-  assert.equal(await get(socket, "/kv/a"), "1");
-  await server.close();
-  assert.equal(existsSync(socket), false);
-});
+void test(
+  "gRPC and HTTP are served on a socket in the file system, which is removed with the server",
+  { skip },
+  async (context) => {
+    const socket = path.join(await directoryOf(context), "client.sock");
+    const { engine, server, client, address } = await startServed(context, {
+      listen: ["127.0.0.1:0", `unix://${socket}`],
+      frontEnds: 2,
+    });
+    assert.deepEqual(server.addresses, [address, `unix:${socket}`]);
+    const local = new WireClient(context, `unix:${socket}`);
+    await local.call("etcdserverpb.KV", "Put", { key: bytes("a"), value: bytes("1") });
+    assert.equal((await client.call("etcdserverpb.KV", "Range", { key: bytes("a") })).count, 1);
+    assert.equal(await get(socket, "/kv/a"), "1");
+    // The socket is left out, because other machines cannot reach it.
+    const [member] = (await local.call("etcdserverpb.Cluster", "MemberList", {})).members;
+    assert.deepEqual(member?.clientURLs, [`http://${address}`]);
+    await assert.rejects(serve(engine, { listen: `unix:${socket}` }), { code: "IN_USE" });
+    assert.equal(await get(socket, "/kv/a"), "1");
+    await server.close();
+    assert.equal(existsSync(socket), false);
+  },
+);
 
 void test("A socket that a killed server left behind is replaced, and any other file stays", { skip }, async (context) => {
   const directory = await directoryOf(context);

@@ -78,12 +78,19 @@ void test("Metrics have etcd's names, types and true values", async (context) =>
   const put = '{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put"';
   assert.equal(read("grpc_server_started_total", `${put}}`), 20);
   assert.equal(read("grpc_server_handled_total", `${put},grpc_code="OK"}`), 20);
-  assert.equal(read("grpc_server_handled_total", `${put},grpc_code="Unavailable"}`), 0, "the counters of failures must begin at 0");
+  assert.equal(
+    read("grpc_server_handled_total", `${put},grpc_code="Unavailable"}`),
+    0,
+    "the counters of failures must begin at 0",
+  );
   assert.equal(read("grpc_server_handling_seconds_count", `${put}}`), 20);
   const tookSeconds = read("grpc_server_handling_seconds_sum", `${put}}`);
   assert.ok(tookSeconds > 0 && tookSeconds < (performance.now() - began) / 1e3, `${tookSeconds} s`);
   assert.equal(read("grpc_server_handling_seconds_bucket", `${put},le="+Inf"}`), 20);
-  assert.equal(read("etcd_debugging_server_alarms", `{server_id="${engine.memberId.replace(/^0+/, "")}",alarm_type="NOSPACE"}`), 0);
+  assert.equal(
+    read("etcd_debugging_server_alarms", `{server_id="${engine.memberId.replace(/^0+/, "")}",alarm_type="NOSPACE"}`),
+    0,
+  );
 });
 
 void test("Every metric of etcd exists here, or docs/compatibility.md says why not", async (context) => {
@@ -106,7 +113,9 @@ void test("Every metric of etcd exists here, or docs/compatibility.md says why n
     );
   }
 
-  const lines = METRICS_ROWS.map(({ names, instead }) => `| ${names.map((name) => `\`${name}\``).join(", ")} | ${instead ?? "the same"} |`);
+  const lines = METRICS_ROWS.map(
+    ({ names, instead }) => `| ${names.map((name) => `\`${name}\``).join(", ")} | ${instead ?? "the same"} |`,
+  );
   const table = `${BEGIN}\n| etcd's ${all.length} | here |\n| --- | --- |\n${lines.join("\n")}\n\n${END}`;
   const document = readFileSync(DOCUMENT, "utf8");
   const written = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);

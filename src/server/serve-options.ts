@@ -204,10 +204,12 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   if (typeof listen !== "string" && !Array.isArray(listen))
     throw invalidArgument("listen", `it must be an address or an array of addresses, not ${describeValue(listen)}`);
   const texts: readonly string[] = typeof listen === "string" ? [listen] : listen;
-  if (texts.length === 0 || texts.length > LISTENERS_MAX) throw invalidArgument("listen", `it must have 1 to ${LISTENERS_MAX} addresses`);
+  if (texts.length === 0 || texts.length > LISTENERS_MAX)
+    throw invalidArgument("listen", `it must have 1 to ${LISTENERS_MAX} addresses`);
   const addresses = texts.map((text) => {
     const place = typeof text === "string" ? parsePlace(text, tls !== undefined) : undefined;
-    if (place === undefined) throw invalidArgument("listen", `it must be "host:port" or "unix:PATH", not ${JSON.stringify(text)}`);
+    if (place === undefined)
+      throw invalidArgument("listen", `it must be "host:port" or "unix:PATH", not ${JSON.stringify(text)}`);
     if (!place.isSecure && insecure !== true && !isLocal(place)) {
       throw invalidArgument("listen", `${text} can be reached from other machines, so it needs tls or insecure: true`);
     }
@@ -240,16 +242,37 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
 /** Checks the options of TLS and reads the certificate. Throws INVALID_ARGUMENT. */
 function resolveTls(tls: ServerTlsOptions): ClientCertificate {
   checkOptions(tls, KNOWN_TLS, "tls");
-  const { cert, key, ca, crl, requireClientCert = false, certNames, certHosts, ciphers, minVersion = "TLSv1.2", maxVersion } = tls;
+  const {
+    cert,
+    key,
+    ca,
+    crl,
+    requireClientCert = false,
+    certNames,
+    certHosts,
+    ciphers,
+    minVersion = "TLSv1.2",
+    maxVersion,
+  } = tls;
   if (requireClientCert && ca === undefined)
     throw invalidArgument("tls.ca", "requireClientCert needs it, to know which certificates to accept");
-  if (crl !== undefined && ca === undefined) throw invalidArgument("tls.ca", "crl needs it, to know whose certificates are revoked");
+  if (crl !== undefined && ca === undefined)
+    throw invalidArgument("tls.ca", "crl needs it, to know whose certificates are revoked");
   checkCertNames(certNames, "tls.certNames");
   checkCertNames(certHosts, "tls.certHosts");
   if ((certNames ?? certHosts) !== undefined && !requireClientCert)
     throw invalidArgument("tls.requireClientCert", "it must be true if certNames or certHosts are given");
   // Clients may trust any authority and use any name, so neither is checked here.
-  const source: CertificateSource = { option: "tls", cert, key, ca, crl, isOfOwnAuthority: false, uses: ["server"], host: undefined };
+  const source: CertificateSource = {
+    option: "tls",
+    cert,
+    key,
+    ca,
+    crl,
+    isOfOwnAuthority: false,
+    uses: ["server"],
+    host: undefined,
+  };
   const versions = { minVersion, maxVersion, ciphers };
   try {
     createSecureContext(versions);
@@ -273,6 +296,7 @@ function defaultFrontEnds(): number {
 
 function count(value: number | undefined, argument: string, otherwise: number, max: number): number {
   if (value === undefined) return otherwise;
-  if (!Number.isInteger(value) || value < 1 || value > max) throw invalidArgument(argument, `it must be an integer from 1 to ${max}`);
+  if (!Number.isInteger(value) || value < 1 || value > max)
+    throw invalidArgument(argument, `it must be an integer from 1 to ${max}`);
   return value;
 }

@@ -22,7 +22,9 @@ async function openMembers(context: TestContext, options: Pick<EngineOptions, "l
   const bootstrap = await freeAddresses(names);
   const times = { electionTimeoutMs: 400, heartbeatMs: 40 };
   const engines = await Promise.all(
-    names.map((name) => Engine.open({ dataDir: "memory:", name, bootstrap, peer: { listen: bootstrap[name]! }, ...times, ...options })),
+    names.map((name) =>
+      Engine.open({ dataDir: "memory:", name, bootstrap, peer: { listen: bootstrap[name]! }, ...times, ...options }),
+    ),
   );
   context.after(() => Promise.all(engines.map((engine) => engine.close())));
   const servers = await Promise.all(engines.map((engine) => serve(engine, { listen: "127.0.0.1:0" })));
@@ -102,7 +104,10 @@ void test(
     assert.equal(await probe("/readyz"), 503);
     const local = await client.call("etcdserverpb.KV", "Range", { key: bytes("k"), serializable: true });
     assert.equal(local.count, 1);
-    await assert.rejects(client.opened("etcdserverpb.KV", "Range", { key: bytes("k") }), { code: 14, details: "etcdserver: no leader" });
+    await assert.rejects(client.opened("etcdserverpb.KV", "Range", { key: bytes("k") }), {
+      code: 14,
+      details: "etcdserver: no leader",
+    });
     await refused;
   },
 );

@@ -17,7 +17,8 @@ const DOCUMENT = new URL("../../docs/compatibility.md", import.meta.url);
 const BEGIN = "<!-- matrix: written by src/server/serve.compatibility.test.ts -->\n";
 const END = "<!-- end of matrix -->";
 /** The matrix is written for this version. */
-const HAS_ETCD = isInstalled("etcd") && spawnSync("etcd", ["--version"], { encoding: "utf8" }).stdout.includes("etcd Version: 3.4.");
+const HAS_ETCD =
+  isInstalled("etcd") && spawnSync("etcd", ["--version"], { encoding: "utf8" }).stdout.includes("etcd Version: 3.4.");
 
 /** Returns what the matrix should say about a row. */
 async function verdict(row: Row, ours: WireClient, theirs: WireClient | undefined): Promise<string> {
@@ -28,7 +29,10 @@ async function verdict(row: Row, ours: WireClient, theirs: WireClient | undefine
   if (refusal.startsWith("12 ") && told === "") return "UNIMPLEMENTED";
   if (asked === undefined) return row.notAsked === undefined && row.differs === undefined ? "the same" : `differs${told}`;
   if (isDeepStrictEqual(actual, expected)) return "the same";
-  assert.ok(row.differs !== undefined, `${row.method}, ${row.option}: ${JSON.stringify(actual)}, and etcd ${JSON.stringify(expected)}`);
+  assert.ok(
+    row.differs !== undefined,
+    `${row.method}, ${row.option}: ${JSON.stringify(actual)}, and etcd ${JSON.stringify(expected)}`,
+  );
   return `differs${told}`;
 }
 

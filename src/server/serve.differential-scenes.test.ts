@@ -94,7 +94,12 @@ void test(
       await keysUnder(client, "E", 2);
       const third = campaign(3).then((outcome) => (typeof outcome === "string" ? outcome : "elected"));
       await keysUnder(client, "E", 3);
-      const held: MessageInit<"v3electionpb.LeaderKey"> = { name, key: bytes("E/1"), rev: Number(first.leader.rev), lease: id(1) };
+      const held: MessageInit<"v3electionpb.LeaderKey"> = {
+        name,
+        key: bytes("E/1"),
+        rev: Number(first.leader.rev),
+        lease: id(1),
+      };
       const proclaimed = await client.outcome("v3electionpb.Election", "Proclaim", { leader: held, value: bytes("again") });
       await until(() => observed.length === 2);
       await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(2) });

@@ -56,7 +56,11 @@ interface ToldEvent {
 }
 
 /** Returns the events that a watch must be sent if it was made at revision `madeAt`. */
-function eventsFor({ key, range_end, start_revision, prev_kv, filters }: Create, madeAt: number, all: readonly unknown[]): unknown[] {
+function eventsFor(
+  { key, range_end, start_revision, prev_kv, filters }: Create,
+  madeAt: number,
+  all: readonly unknown[],
+): unknown[] {
   const from = start_revision === 0 ? madeAt + 1 : (start_revision as number);
   const wanted = (all as readonly ToldEvent[]).filter(({ type, kv }) => {
     const name = Buffer.from(kv.key, "base64");
@@ -88,7 +92,8 @@ for (let seed = SEED; seed < SEED + SEEDS; seed++) {
         const told = new Map<string, unknown[]>();
         listenTo(call, {
           onMessage: ({ watch_id, created, canceled, cancel_reason, compact_revision, events }) => {
-            if (compact_revision === 0 && (created || canceled)) answers.push({ watch_id, created, ...{ canceled, cancel_reason } });
+            if (compact_revision === 0 && (created || canceled))
+              answers.push({ watch_id, created, ...{ canceled, cancel_reason } });
             if (canceled) cancelled.add(watch_id);
             const before = told.get(watch_id) ?? [];
             told.set(watch_id, before);
@@ -115,7 +120,11 @@ for (let seed = SEED; seed < SEED + SEEDS; seed++) {
           if (watch === NO_WATCH || cancelled.has(watch)) continue;
           const expected = eventsFor(request, 41, log.told);
           await until(() => (told.get(watch)?.length ?? 0) >= expected.length);
-          assert.deepEqual(JSON.parse(JSON.stringify(told.get(watch) ?? [])), JSON.parse(JSON.stringify(expected)), `watch ${watch}`);
+          assert.deepEqual(
+            JSON.parse(JSON.stringify(told.get(watch) ?? [])),
+            JSON.parse(JSON.stringify(expected)),
+            `watch ${watch}`,
+          );
         }
         call.cancel();
         log.close();
@@ -235,8 +244,14 @@ void test(
       const leader = { name, key: bytes("E/1"), rev: Number(one.leader.rev), lease: id(1) };
       const proclaimed = [
         await client.outcome("v3electionpb.Election", "Proclaim", { leader, value: bytes("third") }),
-        await client.outcome("v3electionpb.Election", "Proclaim", { leader: { ...leader, rev: leader.rev + 1 }, value: bytes("no") }),
-        await client.outcome("v3electionpb.Election", "Proclaim", { leader: { ...leader, key: bytes("E/9") }, value: bytes("no") }),
+        await client.outcome("v3electionpb.Election", "Proclaim", {
+          leader: { ...leader, rev: leader.rev + 1 },
+          value: bytes("no"),
+        }),
+        await client.outcome("v3electionpb.Election", "Proclaim", {
+          leader: { ...leader, key: bytes("E/9") },
+          value: bytes("no"),
+        }),
       ];
       await until(() => observed.length === 3);
       const resigned = [
@@ -252,26 +267,30 @@ void test(
   },
 );
 
-void test("A candidate whose lease ends while it waits is refused, and does not become the leader", { skip: SKIP }, async (context) => {
-  await playBefore(context, async (client, whose) => {
-    const name = bytes("E");
-    for (const n of [1, 2]) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(n), TTL: 600 });
-    const campaign = (n: number): Promise<unknown> =>
-      client.outcome("v3electionpb.Election", "Campaign", { name, lease: id(n), value: bytes(String(n)) });
-    await campaign(1);
-    const second = campaign(2);
-    await keysUnder(client, "E", 2);
-    await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(2) });
-    await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(1) });
-    // This server deliberately answers differently. Etcd says that the candidate was elected,
-    // although its lease has ended.
-    const outcome = await second;
-    assert.equal(typeof outcome === "string" ? outcome : "elected", whose === "ours" ? "2 election: not leader" : "elected");
-    return {
-      left: await client.outcome("etcdserverpb.KV", "Range", { key: bytes("E/"), range_end: bytes("E0") }),
-    };
-  });
-});
+void test(
+  "A candidate whose lease ends while it waits is refused, and does not become the leader",
+  { skip: SKIP },
+  async (context) => {
+    await playBefore(context, async (client, whose) => {
+      const name = bytes("E");
+      for (const n of [1, 2]) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(n), TTL: 600 });
+      const campaign = (n: number): Promise<unknown> =>
+        client.outcome("v3electionpb.Election", "Campaign", { name, lease: id(n), value: bytes(String(n)) });
+      await campaign(1);
+      const second = campaign(2);
+      await keysUnder(client, "E", 2);
+      await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(2) });
+      await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(1) });
+      // This server deliberately answers differently. Etcd says that the candidate was elected,
+      // although its lease has ended.
+      const outcome = await second;
+      assert.equal(typeof outcome === "string" ? outcome : "elected", whose === "ours" ? "2 election: not leader" : "elected");
+      return {
+        left: await client.outcome("etcdserverpb.KV", "Range", { key: bytes("E/"), range_end: bytes("E0") }),
+      };
+    });
+  },
+);
 
 void test(
   "Unknown requests of a stream are ignored, and a stream without further requests still gets events",

@@ -92,7 +92,8 @@ void test(
       const [first, second] = clients as [WireClient, WireClient];
       const lease = "0000000000000005";
       await first.call("etcdserverpb.Lease", "LeaseGrant", { ID: lease, TTL: 2 });
-      for (const key of ["b", "a", "c"]) await second.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes("v"), lease });
+      for (const key of ["b", "a", "c"])
+        await second.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes("v"), lease });
       const { leader } = await first.call("etcdserverpb.Maintenance", "Status", {});
       const { members } = await first.call("etcdserverpb.Cluster", "MemberList", {});
       const leading = Number(members.find(({ ID }) => ID === leader)!.name.slice(1)) - 1;

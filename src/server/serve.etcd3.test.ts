@@ -38,7 +38,11 @@ for (const [name, start, skip] of SERVERS) {
       assert.deepEqual(await etcd.getAll().prefix("foo").sort("Key", "Descend").limit(1).keys(), ["foo2"]);
       assert.equal(await etcd.getAll().prefix("foo").count(), 2);
 
-      const swapped = await etcd.if("foo", "Value", "==", "bar").then(etcd.put("foo").value("baz")).else(etcd.get("foo")).commit();
+      const swapped = await etcd
+        .if("foo", "Value", "==", "bar")
+        .then(etcd.put("foo").value("baz"))
+        .else(etcd.get("foo"))
+        .commit();
       assert.equal(swapped.succeeded, true);
       const refused = await etcd.if("foo", "Version", "==", 1).then(etcd.put("foo").value("no")).else(etcd.get("foo")).commit();
       assert.equal(refused.succeeded, false);
@@ -134,7 +138,9 @@ for (const [name, start, skip] of SERVERS) {
       await watcher.cancel();
       // The client has one stream for all its watches.
       const watchers = await Promise.all(Array.from({ length: 20 }, (_, i) => etcd.watch().key(`many/${i}`).create()));
-      const all = Promise.all(watchers.map((one) => new Promise<string>((resolve) => one.once("put", (kv) => resolve(kv.key.toString())))));
+      const all = Promise.all(
+        watchers.map((one) => new Promise<string>((resolve) => one.once("put", (kv) => resolve(kv.key.toString())))),
+      );
       for (let i = 19; i >= 0; i--) await etcd.put(`many/${i}`).value("x");
       assert.deepEqual(
         await all,

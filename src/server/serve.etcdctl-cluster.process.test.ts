@@ -79,7 +79,19 @@ void test("An operator's commands work with three members of this server", { ski
   // A server that starts from the snapshot must have the data at the same revisions.
   const restored = await Servers.start(context, "ours", 1, {
     prepare: (dataDir, cluster) =>
-      program("snapshot", "restore", file, "--bump-revision", "0", "--name", "n1", "--initial-cluster", cluster, "--data-dir", dataDir),
+      program(
+        "snapshot",
+        "restore",
+        file,
+        "--bump-revision",
+        "0",
+        "--name",
+        "n1",
+        "--initial-cluster",
+        cluster,
+        "--data-dir",
+        dataDir,
+      ),
   });
   const after = await etcdctl(restored.addresses[0]!, ["get", "", "--prefix", "-w", "fields", "--rev", "22"]);
   const data = (out: string): string => out.replaceAll(/"(ClusterID|MemberID|RaftTerm)" : \d+\n/g, "");

@@ -56,7 +56,9 @@ void describe("What etcdctl prints", { concurrency: true }, () => {
           startServed(context, {}, { peer: { listen: "127.0.0.1:0" } }),
         ]);
         for (const { args, ...options } of STEPS) {
-          const [expected, actual] = await Promise.all([theirs, ours].map((address) => etcdctl(address, ["-w", format, ...args], options)));
+          const [expected, actual] = await Promise.all(
+            [theirs, ours].map((address) => etcdctl(address, ["-w", format, ...args], options)),
+          );
           const plain = (outcome: typeof expected): object => {
             const { code, out } = withoutNames(outcome!);
             return { code, out: out.replaceAll(/http:\/\/\w+:?\d*/g, "URL") };
@@ -76,18 +78,22 @@ const MESSAGES: readonly (readonly [name: MessageName, ...args: string[]])[] = [
   ["etcdserverpb.DeleteRangeResponse", "del", "a", "--prev-kv"],
 ];
 
-void test("With -w protobuf, etcdctl prints the same for this server and for etcd", { skip: SKIP, timeout: 90_000 }, async (context) => {
-  const [theirs, { address: ours }] = await Promise.all([startEtcd(context), startServed(context)]);
-  for (const [name, ...args] of MESSAGES) {
-    const [expected, actual] = await Promise.all(
-      [theirs, ours].map(async (address) => {
-        const { code, out } = await etcdctl(address, ["-w", "protobuf", ...args]);
-        return [code, comparable(messageToJson(name, decodeProto(name, Buffer.from(out.replace(/\n$/, ""), "latin1"))))];
-      }),
-    );
-    assert.deepEqual(actual, expected, args.join(" "));
-  }
-});
+void test(
+  "With -w protobuf, etcdctl prints the same for this server and for etcd",
+  { skip: SKIP, timeout: 90_000 },
+  async (context) => {
+    const [theirs, { address: ours }] = await Promise.all([startEtcd(context), startServed(context)]);
+    for (const [name, ...args] of MESSAGES) {
+      const [expected, actual] = await Promise.all(
+        [theirs, ours].map(async (address) => {
+          const { code, out } = await etcdctl(address, ["-w", "protobuf", ...args]);
+          return [code, comparable(messageToJson(name, decodeProto(name, Buffer.from(out.replace(/\n$/, ""), "latin1"))))];
+        }),
+      );
+      assert.deepEqual(actual, expected, args.join(" "));
+    }
+  },
+);
 
 /** A command that runs until it is told to stop. */
 class Running {

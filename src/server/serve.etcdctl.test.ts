@@ -56,7 +56,16 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   {
     // The watch has only one event. Etcd would send several together, and this server one after
     // another.
-    args: ["watch", "from stdin", "--rev", "2", "--", "sh", "-c", "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"],
+    args: [
+      "watch",
+      "from stdin",
+      "--rev",
+      "2",
+      "--",
+      "sh",
+      "-c",
+      "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE",
+    ],
     stopWhen: 'of two lines"\n',
   },
   { args: ["del", "foo", "foo2", "--prev-kv", "-w", "json"] },
@@ -205,7 +214,8 @@ void test(
     const { address, engine } = await startServed(context);
     const id = engine.memberId.replace(/^0+/, "");
     for (const format of ["simple", "table", "json", "fields"]) {
-      const run = (...args: string[]): Promise<Outcome> => etcdctl(address, [...args, "--write-out", format], { program: NEWEST! });
+      const run = (...args: string[]): Promise<Outcome> =>
+        etcdctl(address, [...args, "--write-out", format], { program: NEWEST! });
       const status = await run("endpoint", "status");
       assert.equal(status.code, 0, status.out);
       assert.ok(status.out.includes(address), status.out);

@@ -21,7 +21,13 @@ const CALLS: readonly (readonly [ServiceName, string, object])[] = [
 test("each answer of a member has the id of its cluster, which is not known before the founding", async (context) => {
   const bootstrap = await freeAddresses(["n1", "n2"]);
   const open = async (name: string): Promise<{ readonly engine: Engine; readonly client: WireClient }> => {
-    const engine = await Engine.open({ dataDir: "memory:", name, thread: "inline", peer: { listen: bootstrap[name]! }, bootstrap });
+    const engine = await Engine.open({
+      dataDir: "memory:",
+      name,
+      thread: "inline",
+      peer: { listen: bootstrap[name]! },
+      bootstrap,
+    });
     context.after(() => engine.close());
     const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
     context.after(() => server.close({ timeoutMs: 0 }));

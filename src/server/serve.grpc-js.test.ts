@@ -24,9 +24,18 @@ type Client = Readonly<Record<string, Unary & ((request?: object) => Stream)>> &
 function load(): Reply {
   const require = createRequire(createRequire(import.meta.url).resolve("@grpc/grpc-js"));
   const loader = require("@grpc/proto-loader") as { loadSync(files: readonly string[], options: object): object };
-  const files = ["rpc.proto", "v3lock.proto", "v3election.proto", "health.proto", "d_engine_client.proto", "d_engine_cluster.proto"];
+  const files = [
+    "rpc.proto",
+    "v3lock.proto",
+    "v3election.proto",
+    "health.proto",
+    "d_engine_client.proto",
+    "d_engine_cluster.proto",
+  ];
   const options = { includeDirs: [PROTOS], keepCase: true, longs: String, enums: String, defaults: true, oneofs: true };
-  return loadPackageDefinition(loader.loadSync(files, options) as Parameters<typeof loadPackageDefinition>[0]) as unknown as Reply;
+  return loadPackageDefinition(
+    loader.loadSync(files, options) as Parameters<typeof loadPackageDefinition>[0],
+  ) as unknown as Reply;
 }
 
 const packages = load();
@@ -60,7 +69,9 @@ void test("grpc-js with our .proto files puts, ranges, deletes and compares", as
   const first = await call(kv, "Put", { key: Buffer.from([0, 0xff]), value: Buffer.from("v") });
   assert.equal(first["header"].revision, "2");
   assert.equal(first["prev_kv"], null);
-  assert.ok(BigInt(first["header"].cluster_id) > 0n && BigInt(first["header"].member_id) > 0n && BigInt(first["header"].raft_term) > 0n);
+  assert.ok(
+    BigInt(first["header"].cluster_id) > 0n && BigInt(first["header"].member_id) > 0n && BigInt(first["header"].raft_term) > 0n,
+  );
   const second = await call(kv, "Put", { key: Buffer.from([0, 0xff]), value: Buffer.from("w"), prev_kv: true });
   assert.deepEqual(second["prev_kv"], {
     key: Buffer.from([0, 0xff]),
@@ -70,7 +81,12 @@ void test("grpc-js with our .proto files puts, ranges, deletes and compares", as
     value: Buffer.from("v"),
     lease: "0",
   });
-  const range = await call(kv, "Range", { key: Buffer.from([0]), range_end: Buffer.from([0]), sort_target: "MOD", sort_order: "DESCEND" });
+  const range = await call(kv, "Range", {
+    key: Buffer.from([0]),
+    range_end: Buffer.from([0]),
+    sort_target: "MOD",
+    sort_order: "DESCEND",
+  });
   assert.deepEqual([range["count"], range["more"], range["kvs"].length, range["kvs"][0].version], ["1", false, 1, "2"]);
   const txn = await call(kv, "Txn", {
     compare: [{ target: "VALUE", result: "EQUAL", key: Buffer.from([0, 0xff]), value: Buffer.from("w") }],
@@ -91,7 +107,10 @@ void test("grpc-js with our .proto files puts, ranges, deletes and compares", as
     code: 11,
     details: "etcdserver: mvcc: required revision is a future revision",
   });
-  await assert.rejects(call(kv, "Put", { value: Buffer.from("no key") }), { code: 3, details: "etcdserver: key is not provided" });
+  await assert.rejects(call(kv, "Put", { value: Buffer.from("no key") }), {
+    code: 3,
+    details: "etcdserver: key is not provided",
+  });
   const parts: Reply[] = [];
   for await (const part of kv["RangeStream"]!({ key: Buffer.from([0]), range_end: Buffer.from([0]) })) parts.push(part as Reply);
   assert.equal(parts.at(-1)!["range_response"].count, "1");

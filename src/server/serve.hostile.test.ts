@@ -15,7 +15,14 @@ import { bytes, startServed } from "./test/wire.ts";
 const same = (message: Uint8Array): Uint8Array => message;
 
 function raw(path: string, kind: "unary" | "serverStream" | "bidi"): Method<Uint8Array, Uint8Array> {
-  return { path, kind, encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: (found) => Uint8Array.from(found) };
+  return {
+    path,
+    kind,
+    encodeRequest: same,
+    decodeRequest: same,
+    encodeResponse: same,
+    decodeResponse: (found) => Uint8Array.from(found),
+  };
 }
 
 const RUNS = 25;
@@ -103,7 +110,10 @@ void test("No path, method or body of plain HTTP makes the server end", { timeou
           ...(body === undefined ? {} : { body }),
           signal: AbortSignal.timeout(500),
         }).catch(() => undefined);
-        assert.ok(response === undefined || response.status !== 500, `${method} ${path} ${String(body)}: ${String(response?.status)}`);
+        assert.ok(
+          response === undefined || response.status !== 500,
+          `${method} ${path} ${String(body)}: ${String(response?.status)}`,
+        );
         await response?.body?.cancel();
       }),
     );

@@ -19,7 +19,12 @@ import { fileURLToPath } from "node:url";
 import { startEtcd } from "./test/servers.ts";
 import { isInstalled, startServed } from "./test/wire.ts";
 
-const { ETCD_PYTHON: python, ETCD_PYTHON_GATEWAY: gateway, ETCD_PYTHON_PATRONI: patroni, ETCD_JAVA_CLASS_PATH: classPath } = process.env;
+const {
+  ETCD_PYTHON: python,
+  ETCD_PYTHON_GATEWAY: gateway,
+  ETCD_PYTHON_PATRONI: patroni,
+  ETCD_JAVA_CLASS_PATH: classPath,
+} = process.env;
 const RUST_CLIENT = process.env["D_ENGINE_RUST_CLIENT"];
 const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
 const PATRONI_MEMBERS = fileURLToPath(new URL("../../src/server/test/peers/python/patroni_members.py", import.meta.url));
@@ -62,7 +67,10 @@ async function run(
   { command: [program, ...args], environment }: Pick<Program, "command" | "environment">,
   address: string,
 ): Promise<readonly [code: unknown, out: string]> {
-  const child = spawn(program, [...args, address], { stdio: ["ignore", "pipe", "ignore"], env: { ...process.env, ...environment } });
+  const child = spawn(program, [...args, address], {
+    stdio: ["ignore", "pipe", "ignore"],
+    env: { ...process.env, ...environment },
+  });
   let out = "";
   child.stdout.on("data", (chunk: Buffer) => (out += chunk.toString()));
   const code = await new Promise((resolve, reject) => child.once("error", reject).once("close", resolve));
@@ -83,8 +91,12 @@ void describe("Clients of other languages", { concurrency: true }, () => {
   }
 
   const skip = RUST_CLIENT === undefined && "D_ENGINE_RUST_CLIENT names no program";
-  void test("Programs in Rust that use d-engine's own client find what it promises", { skip, timeout: 60_000 }, async (context) => {
-    const { address } = await startServed(context);
-    assert.deepEqual(await run({ command: [RUST_CLIENT!] }, address), [0, "ok\n"]);
-  });
+  void test(
+    "Programs in Rust that use d-engine's own client find what it promises",
+    { skip, timeout: 60_000 },
+    async (context) => {
+      const { address } = await startServed(context);
+      assert.deepEqual(await run({ command: [RUST_CLIENT!] }, address), [0, "ok\n"]);
+    },
+  );
 });

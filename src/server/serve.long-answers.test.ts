@@ -46,7 +46,10 @@ function callOf<Q extends MessageName, R extends MessageName>(
   return (message) => client.unary(method, message, { timeoutMs: 60_000 });
 }
 
-const rangeOf = (context: TestContext, address: string): ((request: MessageInit<"etcdserverpb.RangeRequest">) => Promise<RangeResponse>) =>
+const rangeOf = (
+  context: TestContext,
+  address: string,
+): ((request: MessageInit<"etcdserverpb.RangeRequest">) => Promise<RangeResponse>) =>
   callOf(context, address, "Range", "etcdserverpb.RangeRequest", "etcdserverpb.RangeResponse");
 
 const keysOf = ({ kvs }: RangeResponse): string[] => kvs.map(({ key }) => text(key));
@@ -91,7 +94,13 @@ void test("Deletions and puts answer with all previous values, however large the
   );
   for (const { prev_kv: before } of await Promise.all(replaced)) assert.equal(before?.value.length, VALUE_BYTES);
   await fill(engine, KEYS);
-  const deleteRange = callOf(context, address, "DeleteRange", "etcdserverpb.DeleteRangeRequest", "etcdserverpb.DeleteRangeResponse");
+  const deleteRange = callOf(
+    context,
+    address,
+    "DeleteRange",
+    "etcdserverpb.DeleteRangeRequest",
+    "etcdserverpb.DeleteRangeResponse",
+  );
   const answer = await deleteRange({ key: bytes("a"), range_end: bytes("b"), prev_kv: true });
   assert.equal(answer.deleted, KEYS);
   assert.equal(answer.prev_kvs.length, KEYS);

@@ -16,7 +16,8 @@ import { bytes, startServed } from "./test/wire.ts";
 
 void test("A snapshot comes in parts that say how much is left, ends with its digest, and can be restored", async (context) => {
   const { client } = await startServed(context);
-  for (let i = 0; i < 60; i++) await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v".repeat(4_000)) });
+  for (let i = 0; i < 60; i++)
+    await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v".repeat(4_000)) });
   const blobs: Uint8Array[] = [];
   const left: number[] = [];
   for await (const part of client.serverStream("etcdserverpb.Maintenance", "Snapshot", {})) {
@@ -36,7 +37,10 @@ void test("A snapshot comes in parts that say how much is left, ends with its di
   const from = (async function* () {
     yield* blobs;
   })();
-  assert.deepEqual(await Engine.restore({ from, bumpRevision: 0, dataDir: path.join(directory, "data") }), { revision: 61, keys: 60 });
+  assert.deepEqual(await Engine.restore({ from, bumpRevision: 0, dataDir: path.join(directory, "data") }), {
+    revision: 61,
+    keys: 60,
+  });
 });
 
 /** Returns the size of all files below a directory. */
@@ -51,7 +55,8 @@ void test("Status tells the size of the files on the disk and how much of it is 
   context.after(() => rmSync(directory, { recursive: true }));
   const dataDir = path.join(directory, "data");
   const { client } = await startServed(context, {}, { dataDir });
-  const status = (): Promise<ProtoMessage<"etcdserverpb.StatusResponse">> => client.call("etcdserverpb.Maintenance", "Status", {});
+  const status = (): Promise<ProtoMessage<"etcdserverpb.StatusResponse">> =>
+    client.call("etcdserverpb.Maintenance", "Status", {});
   const first = await status();
   assert.ok(first.dbSize > 0 && first.dbSizeInUse <= first.dbSize && first.dbSizeQuota > 1 << 20);
   await client.call("etcdserverpb.KV", "Put", { key: bytes("k"), value: bytes("v".repeat(10_000)) });
@@ -98,13 +103,15 @@ void test("The NOSPACE alarm is shown everywhere from the first refused write un
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a full server must still be ready");
 
   await client.call("etcdserverpb.KV", "DeleteRange", { key: bytes("k0") });
-  for (const until = Date.now() + 20_000; ((await health()) as [number])[0] !== 200; await setTimeout(20)) assert.ok(Date.now() < until);
+  for (const until = Date.now() + 20_000; ((await health()) as [number])[0] !== 200; await setTimeout(20))
+    assert.ok(Date.now() < until);
   assert.notEqual(await put("k0"), noSpace);
 });
 
 void test("A snapshot is released when its client leaves", async (context) => {
   const { client } = await startServed(context);
-  for (let i = 0; i < 60; i++) await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: new Uint8Array(20_000) });
+  for (let i = 0; i < 60; i++)
+    await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: new Uint8Array(20_000) });
   for (let i = 0; i < 6; i++) {
     const parts = client.serverStream("etcdserverpb.Maintenance", "Snapshot", {})[Symbol.asyncIterator]();
     assert.equal((await parts.next()).done, false);

@@ -27,7 +27,8 @@ void test("MemberAdd, MemberPromote and MemberRemove check as etcd does", async 
   const notEnough = "etcdserver: re-configuration failed due to not enough started members";
   await assert.rejects(remove(engine.memberId), { code: 2, message: notEnough });
   await remove(added.ID);
-  for (const change of [remove, promote]) await assert.rejects(change(added.ID), { code: 5, message: "etcdserver: member not found" });
+  for (const change of [remove, promote])
+    await assert.rejects(change(added.ID), { code: 5, message: "etcdserver: member not found" });
 });
 
 void test("MemberUpdate changes the peer URLs of a member, and refuses what is no such URL", async (context) => {
@@ -38,7 +39,14 @@ void test("MemberUpdate changes the peer URLs of a member, and refuses what is n
   const two = ["http://10.0.0.1:2380", "http://n1.example:2380"];
   assert.deepEqual(await update(two), [two]);
   assert.deepEqual(await update(two), [two], "it can be repeated");
-  const noUrls = [[], ["10.0.0.1:2380"], ["http://10.0.0.1"], ["ftp://10.0.0.1:2380"], ["http://10.0.0.1:2380/"], ["http://0.0.0.0:2380"]];
+  const noUrls = [
+    [],
+    ["10.0.0.1:2380"],
+    ["http://10.0.0.1"],
+    ["ftp://10.0.0.1:2380"],
+    ["http://10.0.0.1:2380/"],
+    ["http://0.0.0.0:2380"],
+  ];
   for (const urls of noUrls)
     await assert.rejects(update(urls), { code: 3, message: "etcdserver: given member URLs are invalid" }, urls.join(" "));
   await assert.rejects(update(two, "00000000000000ff"), { code: 5, message: "etcdserver: member not found" });

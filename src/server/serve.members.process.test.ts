@@ -47,7 +47,15 @@ class Served {
     const bootstrap = this.#bootstrap;
     const dataDir = path.join(this.#directory, name);
     const peer = { listen: bootstrap[name]! };
-    const engine = await Engine.open({ dataDir, name, bootstrap, peer, electionTimeoutMs: 400, heartbeatMs: 40, timeoutMs: 20_000 });
+    const engine = await Engine.open({
+      dataDir,
+      name,
+      bootstrap,
+      peer,
+      electionTimeoutMs: 400,
+      heartbeatMs: 40,
+      timeoutMs: 20_000,
+    });
     this.engines.set(name, engine);
     this.servers.set(name, await serve(engine, { listen: "127.0.0.1:0" }));
   }
@@ -104,7 +112,9 @@ void test(
       const leader = served.engines.get(name)!.leader();
       assert.deepEqual(leader?.clientAddresses, served.urls()[served.leader().name]);
     }
-    const metadata = await served.client(context, "n1").call("d_engine.server.cluster.ClusterManagementService", "GetClusterMetadata", {});
+    const metadata = await served
+      .client(context, "n1")
+      .call("d_engine.server.cluster.ClusterManagementService", "GetClusterMetadata", {});
     const hosts = Object.values(served.urls()).map(([url]) => url!.replace("http://", ""));
     assert.deepEqual(metadata.nodes.map(({ address }) => address).toSorted(), hosts.toSorted());
 
@@ -153,64 +163,72 @@ void test("d-engine's own clients are told the leader as soon as clients can rea
   assert.equal(leading?.address, served.servers.get(leader.name)!.addresses[0]);
 });
 
-void test("Metrics show the link to each other member, its traffic and its round trip time", { timeout: 60_000 }, async (context) => {
-  const served = await Served.start(context);
-  const leader = served.leader();
-  const [away, other] = [...served.engines.values()].filter((engine) => engine !== leader) as [Engine, Engine];
-  const hex = (engine: Engine): string => engine.memberId.replace(/^0+/, "");
-  const gone = hex(away);
-  const read = async (sample: string): Promise<number> => {
-    const text = await (await fetch(`http://${served.servers.get(leader.name)!.addresses[0]!}/metrics`)).text();
-    const line = text.split("\n").find((each) => each.startsWith(`${sample} `));
-    assert.ok(line !== undefined, `${sample} is missing`);
-    return Number(line.split(" ").at(-1));
-  };
-  const until = async (sample: string, holds: (value: number) => boolean): Promise<void> => {
-    while (!holds(await read(sample))) await setTimeout(100);
-  };
-  for (const member of [gone, hex(other)]) {
-    await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${member}"}`, (value) => value === 1);
-    await until(`etcd_network_peer_round_trip_time_seconds_count{To="${member}"}`, (value) => value > 0);
-    assert.ok((await read(`etcd_network_peer_sent_bytes_total{To="${member}"}`)) > 0);
-    assert.ok((await read(`etcd_network_peer_received_bytes_total{From="${member}"}`)) > 0);
-  }
-  const failures = `etcd_network_peer_sent_failures_total{To="${gone}"}`;
-  const before = await read(failures);
-  await served.stop(away.name);
-  await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${gone}"}`, (value) => value === 0);
-  // Etcd's alert for members that are down needs more than one failure in a hundred seconds.
-  await until(failures, (value) => value > before + 3);
-});
+void test(
+  "Metrics show the link to each other member, its traffic and its round trip time",
+  { timeout: 60_000 },
+  async (context) => {
+    const served = await Served.start(context);
+    const leader = served.leader();
+    const [away, other] = [...served.engines.values()].filter((engine) => engine !== leader) as [Engine, Engine];
+    const hex = (engine: Engine): string => engine.memberId.replace(/^0+/, "");
+    const gone = hex(away);
+    const read = async (sample: string): Promise<number> => {
+      const text = await (await fetch(`http://${served.servers.get(leader.name)!.addresses[0]!}/metrics`)).text();
+      const line = text.split("\n").find((each) => each.startsWith(`${sample} `));
+      assert.ok(line !== undefined, `${sample} is missing`);
+      return Number(line.split(" ").at(-1));
+    };
+    const until = async (sample: string, holds: (value: number) => boolean): Promise<void> => {
+      while (!holds(await read(sample))) await setTimeout(100);
+    };
+    for (const member of [gone, hex(other)]) {
+      await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${member}"}`, (value) => value === 1);
+      await until(`etcd_network_peer_round_trip_time_seconds_count{To="${member}"}`, (value) => value > 0);
+      assert.ok((await read(`etcd_network_peer_sent_bytes_total{To="${member}"}`)) > 0);
+      assert.ok((await read(`etcd_network_peer_received_bytes_total{From="${member}"}`)) > 0);
+    }
+    const failures = `etcd_network_peer_sent_failures_total{To="${gone}"}`;
+    const before = await read(failures);
+    await served.stop(away.name);
+    await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${gone}"}`, (value) => value === 0);
+    // Etcd's alert for members that are down needs more than one failure in a hundred seconds.
+    await until(failures, (value) => value > before + 3);
+  },
+);
 
-void test("MoveLeader moves leadership if the leader is asked, and fails with etcd's errors", { timeout: 60_000 }, async (context) => {
-  const served = await Served.start(context);
-  const [old] = [served.leader()];
-  const [target, third] = [...served.engines.values()].filter((engine) => engine !== old) as [Engine, Engine];
-  const move = (name: string, targetID: string): Promise<object> =>
-    served.client(context, name).call("etcdserverpb.Maintenance", "MoveLeader", { targetID });
-  await assert.rejects(move(third.name, target.memberId), { code: 9, message: "etcdserver: not leader" });
-  await assert.rejects(move(old.name, "00000000000000ff"), { code: 9, message: "etcdserver: bad leader transferee" });
-  await move(old.name, old.memberId);
-  assert.ok(old.isLeader());
-  await move(old.name, target.memberId);
-  assert.equal(old.leader()?.id, target.memberId);
-  await old.put("k", "v");
+void test(
+  "MoveLeader moves leadership if the leader is asked, and fails with etcd's errors",
+  { timeout: 60_000 },
+  async (context) => {
+    const served = await Served.start(context);
+    const [old] = [served.leader()];
+    const [target, third] = [...served.engines.values()].filter((engine) => engine !== old) as [Engine, Engine];
+    const move = (name: string, targetID: string): Promise<object> =>
+      served.client(context, name).call("etcdserverpb.Maintenance", "MoveLeader", { targetID });
+    await assert.rejects(move(third.name, target.memberId), { code: 9, message: "etcdserver: not leader" });
+    await assert.rejects(move(old.name, "00000000000000ff"), { code: 9, message: "etcdserver: bad leader transferee" });
+    await move(old.name, old.memberId);
+    assert.ok(old.isLeader());
+    await move(old.name, target.memberId);
+    assert.equal(old.leader()?.id, target.memberId);
+    await old.put("k", "v");
 
-  // The engine of any member can move leadership.
-  await third.cluster.moveLeader(third.memberId);
-  assert.ok(third.isLeader());
-  await old.cluster.moveLeader();
-  assert.notEqual(old.leader()?.id, third.memberId);
-  await assert.rejects(old.cluster.moveLeader("00000000000000ff"), { code: "REFUSED" });
+    // The engine of any member can move leadership.
+    await third.cluster.moveLeader(third.memberId);
+    assert.ok(third.isLeader());
+    await old.cluster.moveLeader();
+    assert.notEqual(old.leader()?.id, third.memberId);
+    await assert.rejects(old.cluster.moveLeader("00000000000000ff"), { code: "REFUSED" });
 
-  if (!isInstalled("etcdctl")) return;
-  for (const engine of served.engines.values()) await engine.waitReady();
-  const all = [...served.servers.values()].map(({ addresses }) => addresses[0]).join(",");
-  const goal = [...served.engines.values()].find((engine) => !engine.isLeader())!;
-  const { code, out } = await run("etcdctl", ["--endpoints", all, "move-leader", goal.memberId]);
-  assert.equal(code, 0, out);
-  assert.match(out, new RegExp(`Leadership transferred from [0-9a-f]+ to ${goal.memberId.replace(/^0+/, "")}`));
-});
+    if (!isInstalled("etcdctl")) return;
+    for (const engine of served.engines.values()) await engine.waitReady();
+    const all = [...served.servers.values()].map(({ addresses }) => addresses[0]).join(",");
+    const goal = [...served.engines.values()].find((engine) => !engine.isLeader())!;
+    const { code, out } = await run("etcdctl", ["--endpoints", all, "move-leader", goal.memberId]);
+    assert.equal(code, 0, out);
+    assert.match(out, new RegExp(`Leadership transferred from [0-9a-f]+ to ${goal.memberId.replace(/^0+/, "")}`));
+  },
+);
 
 void test(
   "Go's client learns all endpoints from any single one",

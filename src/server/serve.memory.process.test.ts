@@ -138,7 +138,10 @@ interface Http1Calls extends Calls {
  * Returns an attack over HTTP/1.1. The clients send the same request again and again, do not wait
  * for its answer, and read nothing.
  */
-function askHttp1(request: string, { connections = CONNECTIONS, calls = CALLS, answerBytes = ANSWER_BYTES }: Http1Calls = {}): Attack {
+function askHttp1(
+  request: string,
+  { connections = CONNECTIONS, calls = CALLS, answerBytes = ANSWER_BYTES }: Http1Calls = {},
+): Attack {
   return (context, address) => {
     const [host, port] = address.split(":") as [string, string];
     const sockets = Array.from({ length: connections }, (): Socket => {
@@ -235,7 +238,10 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
     { connections: CONNECTIONS * CALLS, calls: 1, answerBytes: 1 },
   ),
   "answers that nobody reads": askAll("/etcdserverpb.KV/Range", EVERYTHING),
-  "one answer for each of very many connections": askAll("/etcdserverpb.KV/Range", EVERYTHING, { connections: MANY_CONNECTIONS, calls: 1 }),
+  "one answer for each of very many connections": askAll("/etcdserverpb.KV/Range", EVERYTHING, {
+    connections: MANY_CONNECTIONS,
+    calls: 1,
+  }),
   "answers in parts for very many connections": askAll("/etcdserverpb.KV/RangeStream", EVERYTHING, {
     connections: MANY_CONNECTIONS / 2,
     calls: 1,
@@ -304,7 +310,11 @@ test(
         const look = attack(context, address, seen);
         let before = 0;
         // The server may need a while until its memory grows no more.
-        for (let tries = 0, peak = peakMb(); peak > before || (look === undefined && seen.answers < ANSWERS_MIN && tries < 15); tries++) {
+        for (
+          let tries = 0, peak = peakMb();
+          peak > before || (look === undefined && seen.answers < ANSWERS_MIN && tries < 15);
+          tries++
+        ) {
           before = peak;
           await setTimeout(2_000);
           peak = peakMb();

@@ -225,26 +225,30 @@ void test(
   },
 );
 
-void test("The watch of a client that does not read continues from history and loses no event", { timeout: 30_000 }, async (context) => {
-  const { client } = await startServed(context);
-  const { call, responses } = openWatch(client);
-  call.send({ create_request: { key: bytes("k") } });
-  await take(responses, 1);
-  const value = "x".repeat(10_000);
-  const writes = 400;
-  for (let i = 0; i < writes; i++) await put(client, "k", `${i}${value}`);
-  const events = [];
-  while (events.length < writes) {
-    // oxlint-disable-next-line no-await-in-loop -- one after another
-    const [response] = await take(responses, 1);
-    events.push(...response!.events);
-  }
-  assert.deepEqual(
-    events.map((event) => Number.parseInt(text(event.kv!.value), 10)),
-    Array.from({ length: writes }, (_, i) => i),
-  );
-  call.cancel();
-});
+void test(
+  "The watch of a client that does not read continues from history and loses no event",
+  { timeout: 30_000 },
+  async (context) => {
+    const { client } = await startServed(context);
+    const { call, responses } = openWatch(client);
+    call.send({ create_request: { key: bytes("k") } });
+    await take(responses, 1);
+    const value = "x".repeat(10_000);
+    const writes = 400;
+    for (let i = 0; i < writes; i++) await put(client, "k", `${i}${value}`);
+    const events = [];
+    while (events.length < writes) {
+      // oxlint-disable-next-line no-await-in-loop -- one after another
+      const [response] = await take(responses, 1);
+      events.push(...response!.events);
+    }
+    assert.deepEqual(
+      events.map((event) => Number.parseInt(text(event.kv!.value), 10)),
+      Array.from({ length: writes }, (_, i) => i),
+    );
+    call.cancel();
+  },
+);
 
 void test("The renewals of a stream are answered in order, also for leases that are gone, and the stream ends after its client's half", async (context) => {
   const { client } = await startServed(context);
@@ -264,8 +268,9 @@ void test("The renewals of a stream are answered in order, also for leases that 
 
 void test("A lease has 2 to 9,000,000,000 seconds, and an id of 63 bits if the client gives none", async (context) => {
   const { client } = await startServed(context);
-  const grant = (request: MessageInit<"etcdserverpb.LeaseGrantRequest">): Promise<ProtoMessage<"etcdserverpb.LeaseGrantResponse">> =>
-    client.call("etcdserverpb.Lease", "LeaseGrant", request);
+  const grant = (
+    request: MessageInit<"etcdserverpb.LeaseGrantRequest">,
+  ): Promise<ProtoMessage<"etcdserverpb.LeaseGrantResponse">> => client.call("etcdserverpb.Lease", "LeaseGrant", request);
   for (const TTL of [-5, 0, 1, 2]) assert.equal((await grant({ TTL })).TTL, 2);
   const ids = await Promise.all(Array.from({ length: 50 }, async () => (await grant({ TTL: 100 })).ID));
   assert.equal(new Set(ids).size, 50);
@@ -322,7 +327,10 @@ void test("A lock passes from client to client in the order of their requests, a
     (await client.call("etcdserverpb.KV", "Range", { key: bytes("L/"), range_end: bytes("L0") })).count;
   const first = await client.call("v3lockpb.Lock", "Lock", { name, lease: await lease() });
   // When the holder asks again, it gets the same key.
-  const again = await client.call("v3lockpb.Lock", "Lock", { name, lease: Buffer.from(first.key).toString().slice(2).padStart(16, "0") });
+  const again = await client.call("v3lockpb.Lock", "Lock", {
+    name,
+    lease: Buffer.from(first.key).toString().slice(2).padStart(16, "0"),
+  });
   assert.deepEqual(again.key, first.key);
   const order: string[] = [];
   const second = client.call("v3lockpb.Lock", "Lock", { name, lease: await lease() }).then((lock) => {
@@ -357,7 +365,11 @@ void test("A client that waits for a lock or an election is refused as soon as i
   const lock = async (lease?: string): Promise<unknown> =>
     client.call("v3lockpb.Lock", "Lock", { name: bytes("L"), ...(lease === undefined ? {} : { lease }) });
   const campaign = async (lease?: string): Promise<unknown> =>
-    client.call("v3electionpb.Election", "Campaign", { name: bytes("L"), value: bytes("v"), ...(lease === undefined ? {} : { lease }) });
+    client.call("v3electionpb.Election", "Campaign", {
+      name: bytes("L"),
+      value: bytes("v"),
+      ...(lease === undefined ? {} : { lease }),
+    });
   const candidates = async (): Promise<readonly ProtoMessage<"mvccpb.KeyValue">[]> =>
     (await client.call("etcdserverpb.KV", "Range", { key: bytes("L/"), range_end: bytes("L0") })).kvs;
   for (const [wait, message] of [
@@ -420,7 +432,9 @@ void test("d-engine's own protocol writes, reads, scans and watches, and has a n
   const service = "d_engine.client.RaftClientService";
   const write = (command: MessageInit<"d_engine.client.WriteCommand">): Promise<ProtoMessage<"d_engine.client.ClientResponse">> =>
     client.call(service, "HandleClientWrite", { client_id: 1, command });
-  const watched = (await client.opened(service, "Watch", { key: bytes("/a/"), prefix: true, prev_kv: true }))[Symbol.asyncIterator]();
+  const watched = (await client.opened(service, "Watch", { key: bytes("/a/"), prefix: true, prev_kv: true }))[
+    Symbol.asyncIterator
+  ]();
   await write({ insert: { key: bytes("/a/b"), value: bytes("v0") } });
   const [seen] = await take(watched, 1);
   const members = client.serverStream(service, "WatchMembership", {})[Symbol.asyncIterator]();
@@ -430,11 +444,15 @@ void test("d-engine's own protocol writes, reads, scans and watches, and has a n
   assert.equal((await write({ compare_and_swap: { key: bytes("/a/c"), new_value: bytes("1") } })).write_result?.succeeded, true);
   assert.equal((await write({ compare_and_swap: { key: bytes("/a/c"), new_value: bytes("2") } })).write_result?.succeeded, false);
   assert.equal(
-    (await write({ compare_and_swap: { key: bytes("/a/c"), expected_value: bytes("1"), new_value: bytes("2") } })).write_result?.succeeded,
+    (await write({ compare_and_swap: { key: bytes("/a/c"), expected_value: bytes("1"), new_value: bytes("2") } })).write_result
+      ?.succeeded,
     true,
   );
   for (const consistency_policy of [undefined, 0, 1, 2]) {
-    const { read_data } = await client.call(service, "HandleClientRead", { keys: [bytes("/a/c"), bytes("/none")], consistency_policy });
+    const { read_data } = await client.call(service, "HandleClientRead", {
+      keys: [bytes("/a/c"), bytes("/none")],
+      consistency_policy,
+    });
     assert.deepEqual(
       read_data?.results.map(({ key, value }) => [text(key), text(value)]),
       [["/a/c", "2"]],
@@ -496,7 +514,9 @@ void test("Health and reflection answer as tools expect", async (context) => {
   const names = files.map(({ file_descriptor_response, error_response }) =>
     file_descriptor_response === undefined
       ? error_response?.error_code
-      : file_descriptor_response.file_descriptor_proto.map((file) => decodeProto("google.protobuf.FileDescriptorProto", file).name).join(),
+      : file_descriptor_response.file_descriptor_proto
+          .map((file) => decodeProto("google.protobuf.FileDescriptorProto", file).name)
+          .join(),
   );
   assert.deepEqual(names, ["rpc.proto,kv.proto,auth.proto", "rpc.proto,kv.proto,auth.proto", "kv.proto", 5, "kv.proto"]);
   assert.ok(PROTO_FILES.length > 0);

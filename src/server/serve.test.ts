@@ -51,7 +51,10 @@ void test("With TLS, gRPC and HTTP/1.1 share the port, and clients without a cer
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());
   for (const requireClientCert of [false, true]) {
-    const server = await serve(engine, { listen: "127.0.0.1:0", tls: { cert: CERTIFICATE, key: KEY, ca: CERTIFICATE, requireClientCert } });
+    const server = await serve(engine, {
+      listen: "127.0.0.1:0",
+      tls: { cert: CERTIFICATE, key: KEY, ca: CERTIFICATE, requireClientCert },
+    });
     context.after(() => server.close({ timeoutMs: 0 }));
     const address = server.addresses[0]!;
     const port = Number(address.split(":")[1]);
@@ -151,13 +154,17 @@ void test("A server can have clear text and TLS at the same time, and with TLS t
   assert.match(standardName ?? name, /AES_128_GCM_SHA256/);
   assert.deepEqual([response.statusCode, (response.socket as TLSSocket).getProtocol()], [200, "TLSv1.2"]);
   response.destroy();
-  await assert.rejects(serve(engine, { listen: "http://0.0.0.0:0", tls }), (error: unknown) => EngineError.is(error, "INVALID_ARGUMENT"));
+  await assert.rejects(serve(engine, { listen: "http://0.0.0.0:0", tls }), (error: unknown) =>
+    EngineError.is(error, "INVALID_ARGUMENT"),
+  );
   await assert.rejects(serve(engine, { listen: "https://127.0.0.1:0", tls: { ...tls, ciphers: "none" } }), (error: unknown) =>
     EngineError.is(error, "INVALID_ARGUMENT"),
   );
 });
 
-const NO_PERMISSION = process.allowedNodeEnvironmentFlags.has("--allow-net") ? false : "this Node.js has no permission for the network";
+const NO_PERMISSION = process.allowedNodeEnvironmentFlags.has("--allow-net")
+  ? false
+  : "this Node.js has no permission for the network";
 
 void test("If Node.js forbids the network, serve() rejects and the process keeps running", { skip: NO_PERMISSION }, () => {
   const application = `
@@ -207,7 +214,19 @@ void test(
 function otherCertificate(directory: string): readonly [cert: string, key: string] {
   const [cert, key] = [path.join(directory, "other-cert.pem"), path.join(directory, "other-key.pem")];
   const made = spawnSync("openssl", [
-    ...["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "2", "-subj", "/CN=other"],
+    ...[
+      "req",
+      "-x509",
+      "-newkey",
+      "ec",
+      "-pkeyopt",
+      "ec_paramgen_curve:prime256v1",
+      "-nodes",
+      "-days",
+      "2",
+      "-subj",
+      "/CN=other",
+    ],
     ...["-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert],
   ]);
   assert.equal(made.status, 0, made.stderr.toString());
@@ -216,10 +235,13 @@ function otherCertificate(directory: string): readonly [cert: string, key: strin
 
 function status(port: number, identity: object): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
-    const request = httpsRequest({ host: "127.0.0.1", port, path: "/livez", ca: CERTIFICATE, agent: false, ...identity }, (response) => {
-      response.resume();
-      resolve(response.statusCode);
-    });
+    const request = httpsRequest(
+      { host: "127.0.0.1", port, path: "/livez", ca: CERTIFICATE, agent: false, ...identity },
+      (response) => {
+        response.resume();
+        resolve(response.statusCode);
+      },
+    );
     request.on("error", reject).end();
   });
 }
@@ -267,6 +289,9 @@ void test("After the engine has closed, clients are told that the server has sto
   const ended = assert.rejects(responses.next(), { code: 14 });
   await engine.close();
   await ended;
-  await assert.rejects(client.call("etcdserverpb.KV", "Put", { key: bytes("a") }), { code: 14, message: "etcdserver: server stopped" });
+  await assert.rejects(client.call("etcdserverpb.KV", "Put", { key: bytes("a") }), {
+    code: 14,
+    message: "etcdserver: server stopped",
+  });
   await assert.rejects(client.call("etcdserverpb.KV", "Range", { key: bytes("a"), serializable: true }), { code: 14 });
 });

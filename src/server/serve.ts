@@ -67,7 +67,15 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
     }
     if (frontEnds > 1) {
       const log: FrontLog = (...line) => status.log(...line);
-      threads = new FrontThreads({ engine, options: resolved, places, clientUrls: clientUrls(), frontEnds, counts: first.counts, log });
+      threads = new FrontThreads({
+        engine,
+        options: resolved,
+        places,
+        clientUrls: clientUrls(),
+        frontEnds,
+        counts: first.counts,
+        log,
+      });
       await threads.open();
     }
   } catch (error) {

@@ -95,14 +95,18 @@ test("a holder that does not answer still holds the directory", async () => {
   server.close();
 });
 
-test("a directory whose path is too long for a socket's address can be locked", { skip: process.platform !== "linux" }, async () => {
-  const directory = newDirectory(`${"long".repeat(20)}/${"path".repeat(20)}`);
-  const lock = await lockDataDirectory(directory, random);
-  assert.equal((await refusal(directory)).details.pid, process.pid);
-  lock.release();
-  (await lockDataDirectory(directory, random)).release();
-  assert.deepEqual(readdirSync(directory), []);
-});
+test(
+  "a directory whose path is too long for a socket's address can be locked",
+  { skip: process.platform !== "linux" },
+  async () => {
+    const directory = newDirectory(`${"long".repeat(20)}/${"path".repeat(20)}`);
+    const lock = await lockDataDirectory(directory, random);
+    assert.equal((await refusal(directory)).details.pid, process.pid);
+    lock.release();
+    (await lockDataDirectory(directory, random)).release();
+    assert.deepEqual(readdirSync(directory), []);
+  },
+);
 
 test("a missing directory gives DISK_FAILED", async () => {
   await assert.rejects(lockDataDirectory(`${root}/nowhere`, random), { code: "DISK_FAILED" });

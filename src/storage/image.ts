@@ -54,7 +54,11 @@ export class ImageWriter {
     source: { read(bytesMax: number): Uint8Array | undefined | Promise<Uint8Array | undefined> },
     pause: () => Promise<void>,
   ): Promise<void> {
-    for (let slice = await source.read(SNAPSHOT_SLICE_BYTES); slice !== undefined; slice = await source.read(SNAPSHOT_SLICE_BYTES)) {
+    for (
+      let slice = await source.read(SNAPSHOT_SLICE_BYTES);
+      slice !== undefined;
+      slice = await source.read(SNAPSHOT_SLICE_BYTES)
+    ) {
       await this.write(slice);
       // The slice may be empty, or it may only be added to a buffer. Then nothing else could run
       // without this pause.

@@ -135,7 +135,11 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
       const bytes = entries[0]!.record.byteLength;
       same((await store.read({ from: 3, through: 20, bytesMax: 1 })).length, 1, "entries within one byte");
       same((await store.read({ from: 3, through: 20, bytesMax: bytes * 4 })).length, 4, "entries within the bytes of four");
-      same((await store.read({ from: 3, through: 20, bytesMax: bytes * 5 - 1 })).length, 4, "entries within less than the bytes of five");
+      same(
+        (await store.read({ from: 3, through: 20, bytesMax: bytes * 5 - 1 })).length,
+        4,
+        "entries within less than the bytes of five",
+      );
       same((await store.read({ from: 19, through: 20, bytesMax: bytes * 10 })).length, 2, "entries to the end");
     },
   },
@@ -200,7 +204,13 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
 function entry(index: number, term: number, payloadBytes: number): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
   for (let at = ENTRY_HEADER_BYTES; at < record.byteLength; at++) record[at] = (index * 31 + term * 7 + at) & 0xff;
-  return sealEntry(record, { index, term, clockMs: index * 10, kind: index % 5 === 0 ? "configuration" : "command", featureLevel: 1 });
+  return sealEntry(record, {
+    index,
+    term,
+    clockMs: index * 10,
+    kind: index % 5 === 0 ? "configuration" : "command",
+    featureLevel: 1,
+  });
 }
 
 async function holds(store: LogStore, entries: readonly Entry[]): Promise<void> {
@@ -219,14 +229,19 @@ function equalEntries(found: readonly Entry[], wanted: readonly Entry[]): void {
   same(found.length, wanted.length, "number of entries");
   wanted.forEach((one, at) => {
     const other = found[at]!;
-    const fields = other.index === one.index && other.term === one.term && other.kind === one.kind && other.clockMs === one.clockMs;
+    const fields =
+      other.index === one.index && other.term === one.term && other.kind === one.kind && other.clockMs === one.clockMs;
     const bytes =
       other.record.byteLength === one.record.byteLength && other.record.every((byte, position) => byte === one.record[position]);
     if (!fields || !bytes) throw new Error(`entry ${one.index} of term ${one.term} was read back with other contents`);
   });
 }
 
-async function refuses(promise: Promise<unknown>, what: string, code: "INVALID_ARGUMENT" | "CLOSED" = "INVALID_ARGUMENT"): Promise<void> {
+async function refuses(
+  promise: Promise<unknown>,
+  what: string,
+  code: "INVALID_ARGUMENT" | "CLOSED" = "INVALID_ARGUMENT",
+): Promise<void> {
   let error: unknown;
   try {
     await promise;

@@ -51,7 +51,8 @@ class MemoryStorage implements Storage {
     if (wrong !== undefined) throw wrong;
     const first = write.entries[0];
     if (first === undefined) return;
-    for (let at = first.index - this.#firstIndex; at < this.#entries.length; at++) this.#logBytes -= this.#entries[at]!.record.byteLength;
+    for (let at = first.index - this.#firstIndex; at < this.#entries.length; at++)
+      this.#logBytes -= this.#entries[at]!.record.byteLength;
     this.#entries.length = first.index - this.#firstIndex;
     noteTerms(this.#terms, write);
     for (const entry of write.entries) {
@@ -64,7 +65,10 @@ class MemoryStorage implements Storage {
     this.#checkOpen();
     const { from, through, bytesMax } = range;
     if (this.#base === undefined || !(from >= this.#firstIndex && from <= through && through <= this.lastIndex)) {
-      throw invalidArgument("range", `${from} to ${through} is not in the log, which is ${this.#firstIndex} to ${this.lastIndex}`);
+      throw invalidArgument(
+        "range",
+        `${from} to ${through} is not in the log, which is ${this.#firstIndex} to ${this.lastIndex}`,
+      );
     }
     const found: Entry[] = [];
     let bytes = 0;
@@ -139,7 +143,8 @@ class MemoryStorage implements Storage {
     const { lastIncludedIndex } = meta;
     if (resetLog) this.#begin(meta);
     else {
-      const isInside = this.#base !== undefined && lastIncludedIndex >= this.#base.lastIncludedIndex && lastIncludedIndex <= this.lastIndex;
+      const isInside =
+        this.#base !== undefined && lastIncludedIndex >= this.#base.lastIncludedIndex && lastIncludedIndex <= this.lastIndex;
       if (!isInside || this.#terms.at(lastIncludedIndex) !== meta.lastIncludedTerm) {
         throw invalidArgument("resetLog", `the log does not hold entry ${lastIncludedIndex}, or names a newer state`);
       }

@@ -48,14 +48,21 @@ test("the new member is complete in the end, and so is the old one, wherever the
       isWhole = false;
       interrupted++;
       const [identity, ...files] = membersIn(directory);
-      if (identity === "old one") assert.deepEqual(files, ["log of old one", "log of old one", "log of old one", "store of old one"]);
+      if (identity === "old one")
+        assert.deepEqual(files, ["log of old one", "log of old one", "log of old one", "store of old one"]);
       // An opening compares the identity with the log. It would only take these files if both were
       // new.
       else assert.ok(!files.includes("log of new") || !files.some((file) => file.endsWith("old one")), files.join());
       replaceMember(real, replacement);
     }
     assert.deepEqual(membersIn(directory), ["new", "log of new", "store of new"], `after ${changes} changes`);
-    assert.deepEqual(membersIn(replacement.kept), ["old one", "log of old one", "log of old one", "log of old one", "store of old one"]);
+    assert.deepEqual(membersIn(replacement.kept), [
+      "old one",
+      "log of old one",
+      "log of old one",
+      "log of old one",
+      "store of old one",
+    ]);
     assert.ok(!existsSync(replacement.next));
     if (isWhole) break;
   }

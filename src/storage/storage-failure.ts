@@ -51,7 +51,10 @@ export function newerFeatureLevel(
   });
 }
 
-export function newerFormat(path: string, format: { readonly found: number; readonly supported: number }): EngineError<"INCOMPATIBLE"> {
+export function newerFormat(
+  path: string,
+  format: { readonly found: number; readonly supported: number },
+): EngineError<"INCOMPATIBLE"> {
   return new EngineError("INCOMPATIBLE", `${path} has format ${format.found}, which this version cannot read`, {
     what: `format of ${path}`,
     found: String(format.found),

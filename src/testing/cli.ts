@@ -126,7 +126,9 @@ class Totals {
       `${this.seeds} seeds in ${seconds.toFixed(1)} s (${(this.seeds / seconds).toFixed(2)} per s): ${(this.simulatedMs / 3_600_000).toFixed(2)} simulated hours`,
       `(${(this.simulatedMs / 1000 / seconds).toFixed(0)} s per s), ${this.operations} operations, ${this.revisions} revisions, ${this.watched} watch batches, ${this.events} events.`,
       `Faults: ${faults.map(([kind, count]) => `${kind} ${count}`).join(", ") || "none"}.`,
-      ...(this.gaveUp > 0 ? [`In ${this.gaveUp} seeds, the second check of each key was ended because it took too many steps.`] : []),
+      ...(this.gaveUp > 0
+        ? [`In ${this.gaveUp} seeds, the second check of each key was ended because it took too many steps.`]
+        : []),
     ].join("\n");
   }
 }

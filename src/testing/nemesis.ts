@@ -215,7 +215,12 @@ export class Nemesis<E extends SimFront = Engine> {
       case "fullDisk":
         // The disk has room for its present files and a little more, or for nothing at all.
         if (random.chance(0.7)) node.disk.fileSystem.limit(random.below(FREE_BYTES_MAX));
-        else node.disk.fileSystem.fail({ operation: random.pick(["write", "create"]), errno: "ENOSPC", times: Number.POSITIVE_INFINITY });
+        else
+          node.disk.fileSystem.fail({
+            operation: random.pick(["write", "create"]),
+            errno: "ENOSPC",
+            times: Number.POSITIVE_INFINITY,
+          });
         this.#later(() => node.disk.fileSystem.limit(undefined));
         return true;
       case "fullMajority":
@@ -272,7 +277,8 @@ export class Nemesis<E extends SimFront = Engine> {
    */
   #loseDisk(node: SimNode<E>): boolean {
     const cluster = this.#cluster;
-    if (!cluster.nodes.every(({ process, engine }) => process?.isRunning === true && engine?.state.kind === "ready")) return false;
+    if (!cluster.nodes.every(({ process, engine }) => process?.isRunning === true && engine?.state.kind === "ready"))
+      return false;
     cluster.crash(node);
     cluster.wipe(node);
     this.#later(() => cluster.start(node));
@@ -309,7 +315,8 @@ export class Nemesis<E extends SimFront = Engine> {
       const side = kind === "isolateLeader" ? [node.name] : names.filter(() => random.chance(0.5));
       network.partition(names, [side, names.filter((name) => !side.includes(name))]);
     }
-    if (random.chance(0.3)) for (const from of names) for (const to of names) if (network.linkFaults(from, to).cut) network.reset(from, to);
+    if (random.chance(0.3))
+      for (const from of names) for (const to of names) if (network.linkFaults(from, to).cut) network.reset(from, to);
     this.#later(restore);
   }
 
@@ -420,7 +427,9 @@ export class Nemesis<E extends SimFront = Engine> {
       const after = this.#recover(node, place);
       isFlipped =
         after === undefined ||
-        (after.log?.lastIndex === before.log?.lastIndex && after.log?.vote.term === before.log?.vote.term && after.identity !== undefined);
+        (after.log?.lastIndex === before.log?.lastIndex &&
+          after.log?.vote.term === before.log?.vote.term &&
+          after.identity !== undefined);
       if (!isFlipped) continue;
       fileSystem.flipBit(place.path, place.offset, place.bit);
       this.corrupted.add(node.name);

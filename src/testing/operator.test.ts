@@ -182,7 +182,10 @@ test("every member refuses to move leadership to a member that is unknown, a lea
       .find(({ id }) => id === away.memberId)!.active;
   await until(cluster, isActive);
   const outcome = await outcomeOf(cluster, leader.engine!.cluster.moveLeader(away.memberId));
-  assert.ok(EngineError.is(outcome, "REFUSED") && outcome.details.reason === `member ${away.memberId} has not caught up`, String(outcome));
+  assert.ok(
+    EngineError.is(outcome, "REFUSED") && outcome.details.reason === `member ${away.memberId} has not caught up`,
+    String(outcome),
+  );
 
   const raft = cluster.inside(leader)!.raft!;
   const { members, incoming } = raft.configuration;
@@ -192,7 +195,10 @@ test("every member refuses to move leadership to a member that is unknown, a lea
       undefined,
     );
   });
-  await until(cluster, () => asking.engine!.leader() !== undefined && cluster.inside(asking)!.raft!.configuration.learners.length === 1);
+  await until(
+    cluster,
+    () => asking.engine!.leader() !== undefined && cluster.inside(asking)!.raft!.configuration.learners.length === 1,
+  );
   assert.deepEqual(
     await refusals(away.memberId),
     Array.from({ length: 2 }, () => `member ${away.memberId} is a learner`),

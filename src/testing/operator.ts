@@ -95,11 +95,16 @@ export class Operator {
     const after = engine.leader();
     const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to;
     if (!hasMoved)
-      throw new CheckFailure("move of leadership", `to ${to ?? "anyone"} from ${JSON.stringify(before)}: ${JSON.stringify(after)}`);
+      throw new CheckFailure(
+        "move of leadership",
+        `to ${to ?? "anyone"} from ${JSON.stringify(before)}: ${JSON.stringify(after)}`,
+      );
   }
 }
 
 function knows(engine: Engine, urls: ReadonlyMap<string, readonly string[]>): boolean {
   const { members } = internalsOf(engine)!.status.members.value;
-  return [...urls].every(([id, wanted]) => members.find((member) => member.id === id)?.clientAddresses.join(" ") === wanted.join(" "));
+  return [...urls].every(
+    ([id, wanted]) => members.find((member) => member.id === id)?.clientAddresses.join(" ") === wanted.join(" "),
+  );
 }

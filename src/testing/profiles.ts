@@ -24,7 +24,14 @@ export const CROWDED: WorkloadOptions = {
   watchesPerNode: 0,
 };
 
-const NO_LEASES: LeasePlan = { holdersPerNode: 0, ttlMsMin: 300, ttlMsMax: 1_000, keptShare: 0.5, renewedShare: 0.3, revokedShare: 0.3 };
+const NO_LEASES: LeasePlan = {
+  holdersPerNode: 0,
+  ttlMsMin: 300,
+  ttlMsMax: 1_000,
+  keptShare: 0.5,
+  renewedShare: 0.3,
+  revokedShare: 0.3,
+};
 
 const NO_TRANSACTIONS: TxnPlan = {
   clientsPerNode: 0,

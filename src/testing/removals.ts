@@ -39,7 +39,8 @@ export class Removals {
   }
 
   begin(): void {
-    for (const node of this.#cluster.nodes) if (node.engine?.state.kind === "removed" && this.#random.chance(0.3)) this.#renew(node);
+    for (const node of this.#cluster.nodes)
+      if (node.engine?.state.kind === "removed" && this.#random.chance(0.3)) this.#renew(node);
     if (!this.#isOver && this.isWhole) this.#remove();
     this.#cluster.scheduler.after(LOOK_MS, () => this.begin());
   }

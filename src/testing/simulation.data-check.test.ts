@@ -33,7 +33,10 @@ class Checked {
     const { scheduler } = this.cluster;
     const deadline = scheduler.now + 60_000;
     while (!holds()) {
-      assert.ok(scheduler.now < deadline, `within a minute: ${this.cluster.nodes.map(({ engine }) => engine?.state.kind).join(" ")}`);
+      assert.ok(
+        scheduler.now < deadline,
+        `within a minute: ${this.cluster.nodes.map(({ engine }) => engine?.state.kind).join(" ")}`,
+      );
       await scheduler.advance(20);
     }
   }
@@ -117,7 +120,9 @@ test("a leader with wrong data gives leadership away, and is repaired while othe
   await checked.begin();
   const { cluster, leader: damaged } = checked;
   checked.damage(damaged);
-  await checked.until(() => damaged.engine?.state.kind === "corrupt" && checked.leader !== undefined && checked.leader !== damaged);
+  await checked.until(
+    () => damaged.engine?.state.kind === "corrupt" && checked.leader !== undefined && checked.leader !== damaged,
+  );
   const { leader } = checked;
   let written = 0;
   let isOver = false;
@@ -146,7 +151,8 @@ test("a watch of a member with wrong data waits, and goes on when the member is 
   follower.process!.deliver(() => {
     void (async () => {
       for await (const batch of follower.engine!.watch("k/7"))
-        if (batch.kind === "events") for (const event of batch.events) told.push(event.kind === "put" ? event.kv.text() : event.kind);
+        if (batch.kind === "events")
+          for (const event of batch.events) told.push(event.kind === "put" ? event.kv.text() : event.kind);
     })();
   });
   checked.damage(follower);

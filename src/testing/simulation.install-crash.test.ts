@@ -60,7 +60,9 @@ class Installation {
     const round = this.#written++;
     leader.process!.deliver(() => {
       for (let i = 0; i < 10; i++)
-        leader.engine!.put(`k/${(round * 3 + i) % 15}`, `${round}.${i} ${"x".repeat(200)}`).catch((error: Error) => this.#fail(error));
+        leader
+          .engine!.put(`k/${(round * 3 + i) % 15}`, `${round}.${i} ${"x".repeat(200)}`)
+          .catch((error: Error) => this.#fail(error));
       leader.engine!.delete(`k/${round % 15}`).catch((error: Error) => this.#fail(error));
     });
   }
@@ -185,7 +187,9 @@ for (const store of ["segments", "memory"] as const) {
     // oxlint-disable-next-line no-await-in-loop -- one crash after the other
     for (let at = 0; at < OPERATIONS_MAX && opened.at(-1) !== "whole"; at++) opened.push(await crashAt(store, at));
     const count = (what: string): number => opened.filter((found) => found === what).length;
-    context.diagnostic(`${opened.length - 1} file calls: ${count("old")} opened with the old state, ${count("new")} with the new one`);
+    context.diagnostic(
+      `${opened.length - 1} file calls: ${count("old")} opened with the old state, ${count("new")} with the new one`,
+    );
     assert.equal(opened.at(-1), "whole");
     assert.ok(count("old") > 5 && count("new") > 0);
     // Chance decides about the few file calls at which the log names the new state. After them, the

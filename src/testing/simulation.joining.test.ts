@@ -37,7 +37,14 @@ test("a member that waits for its cluster logs every five seconds for whom it wa
 function openStranger({ scheduler, network }: SimCluster) {
   const stranger = new SimProcess(new SimMachine({ name: "gone", scheduler }));
   const nothing = (): void => {};
-  const events = { judge: () => "gone", onFrame: nothing, onUp: nothing, onDown: nothing, onRefused: nothing, onQuestion: () => undefined };
+  const events = {
+    judge: () => "gone",
+    onFrame: nothing,
+    onUp: nothing,
+    onDown: nothing,
+    onRefused: nothing,
+    onQuestion: () => undefined,
+  };
   const link = network.open({ process: stranger, address: "gone:1", hello: () => assert.fail("it is no member"), events });
   return async (asked: SimNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
     const question = encodeJoinQuestion({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
@@ -103,7 +110,12 @@ for (const joiners of [0, 2]) {
   const how = joiners === 0 ? "were founded with it" : "have joined it";
   test(`if the majority of the disks is lost, all members of a cluster say so, and what to do, if they ${how}`, async () => {
     const told = new Map<string, string>();
-    const cluster = new SimCluster({ seed: 1, nodes: 3, joiners, engine: { ifWiped: "replace", log: ({ fields }) => note(fields) } });
+    const cluster = new SimCluster({
+      seed: 1,
+      nodes: 3,
+      joiners,
+      engine: { ifWiped: "replace", log: ({ fields }) => note(fields) },
+    });
     const note = (fields: LogRecord["fields"]): void => {
       const text = Object.values(fields).find((value) => String(value).includes("the disks of n2, n3 are lost"));
       if (text !== undefined) told.set(String(fields["name"]), String(text));

@@ -4,7 +4,9 @@ import { test } from "node:test";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 
 /** Starts a cluster whose members have these priorities. It counts how often the leader changes. */
-async function start(priorities: readonly number[]): Promise<{ readonly cluster: SimCluster; leader(): string; terms(): number }> {
+async function start(
+  priorities: readonly number[],
+): Promise<{ readonly cluster: SimCluster; leader(): string; terms(): number }> {
   const cluster = new SimCluster({ seed: 3, nodes: priorities.length, priorities });
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(40_000);

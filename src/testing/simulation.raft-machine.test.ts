@@ -78,7 +78,11 @@ const CANARIES: readonly {
   {
     name: "a snapshot contains commands that were applied after it was begun",
     edits: [
-      { file: "node/user-machine/test/tally-machine.ts", find: "const texts = this.texts.slice();", replace: "const { texts } = this;" },
+      {
+        file: "node/user-machine/test/tally-machine.ts",
+        find: "const texts = this.texts.slice();",
+        replace: "const { texts } = this;",
+      },
     ],
     profile: SNAPSHOTS,
     seedsMax: 40,

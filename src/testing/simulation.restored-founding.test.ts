@@ -63,7 +63,8 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
     if (node.process?.isRunning === true) {
       node.process.deliver(() => write(node));
       const isFilled = passed > 1_000 && cluster.observer!.model.revision > 60;
-      if (isFilled && passed % 100 === 0 && node.engine !== undefined) node.process.deliver(() => void backUp(node).catch(ignored));
+      if (isFilled && passed % 100 === 0 && node.engine !== undefined)
+        node.process.deliver(() => void backUp(node).catch(ignored));
     }
     // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
     await scheduler.advance(10);

@@ -45,14 +45,23 @@ const CANARIES: readonly { readonly name: string; readonly edits: readonly Edit[
   {
     name: "a snapshot does not contain the answers",
     edits: [
-      { file: "core/kv/snapshots/session-records.ts", find: "if (what[at] === 0) continue;", replace: "if (acked >= 0) continue;" },
+      {
+        file: "core/kv/snapshots/session-records.ts",
+        find: "if (what[at] === 0) continue;",
+        replace: "if (acked >= 0) continue;",
+      },
       table("for (let answer = this.#oldest; answer !== undefined; answer = answer.newer) answers.push(answer);", ""),
     ],
     profile: SNAPSHOTS,
   },
   {
     name: "a late copy of an acknowledged command is applied again",
-    edits: [table("if (place < 1 || place > session.window) return SESSION_WINDOW;", "if (place > session.window) return SESSION_WINDOW;")],
+    edits: [
+      table(
+        "if (place < 1 || place > session.window) return SESSION_WINDOW;",
+        "if (place > session.window) return SESSION_WINDOW;",
+      ),
+    ],
     profile: LOSSY,
   },
 ];
@@ -76,7 +85,11 @@ for (const seed of [1, 2, 4]) {
 
 test("the simulation finds the planted bug: a write that a snapshot overtakes comes again with other numbers", async (context) => {
   const edits = [
-    { file: "node/consensus/proposals.ts", find: "        batch.isAgain = true;\n", replace: "        batch.stamp = undefined;\n" },
+    {
+      file: "node/consensus/proposals.ts",
+      find: "        batch.isAgain = true;\n",
+      replace: "        batch.stamp = undefined;\n",
+    },
   ];
   const { simulate: spoiled, close } = await buildSimulator(edits);
   try {

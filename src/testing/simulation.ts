@@ -248,7 +248,9 @@ class Simulation {
     if (this.#plan.removesMembers) await this.#until("all removed members are back", () => this.#removals.isWhole);
     await this.#until("all members are ready", () => this.#healthy().every((node) => node.engine?.state.kind === "ready"));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
-      await this.#until("all members vote", () => this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true));
+      await this.#until("all members vote", () =>
+        this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true),
+      );
     const waiting = new Set(this.#healthy());
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
     await this.#until("every member accepts a write", () => waiting.size === 0);
@@ -335,7 +337,8 @@ class Simulation {
       !this.#nemesis.filled.has(node.split("#", 1)[0]!) &&
       !this.#nemesis.hasSeenFailure(call, call + timeoutMs);
     const late = this.#workload.operations.find(isLate);
-    if (late !== undefined) throw new CheckFailure("answered", `a call had no answer in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
+    if (late !== undefined)
+      throw new CheckFailure("answered", `a call had no answer in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
   }
 
   /** No client may hear that history begins later than it does on any member. */

@@ -55,7 +55,9 @@ export function followEngine<C extends Client>(target: C, driver: TimeDriver): F
     if (result === target) return proxy;
     if (typeof result !== "object" || result === null) return result;
     if ("then" in result) return driver.wait((result as Promise<unknown>).then(handle), onEnd).catch(toCaller);
-    return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result ? wrap(result) : handle(result);
+    return Symbol.asyncIterator in result || "next" in result || "campaign" in result || "putOp" in result
+      ? wrap(result)
+      : handle(result);
   };
   /** Wraps values that have methods of their own, for example a lease. */
   const handle = (value: unknown): unknown =>

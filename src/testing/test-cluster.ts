@@ -114,7 +114,11 @@ export async function createTestCluster(options: TestClusterOptions = {}): Promi
   for (const name of OWN_ENGINE_OPTIONS)
     if (Object.hasOwn(options.engine ?? {}, name))
       throw invalidArgument(`engine.${name}`, "the cluster decides it for each of its engines");
-  const cluster = new VirtualCluster(new SimCluster({ seed, nodes, engine: options.engine ?? {}, isObserved: false }), seed, time);
+  const cluster = new VirtualCluster(
+    new SimCluster({ seed, nodes, engine: options.engine ?? {}, isObserved: false }),
+    seed,
+    time,
+  );
   await cluster.open();
   return cluster;
 }
@@ -272,7 +276,10 @@ class VirtualCluster implements TestCluster {
   #node(name: string): SimNode {
     const node = this.#cluster.nodes.find((item) => item.name === name);
     if (node === undefined)
-      throw invalidArgument("name", `there is no ${name}: the nodes are ${this.#cluster.nodes.map((item) => item.name).join(", ")}`);
+      throw invalidArgument(
+        "name",
+        `there is no ${name}: the nodes are ${this.#cluster.nodes.map((item) => item.name).join(", ")}`,
+      );
     return node;
   }
 }

@@ -20,7 +20,10 @@ function join(parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts));
 }
 
-function readAll(chunks: readonly Uint8Array[], bodyBytesMax = 1000): { readonly frames: Frame[]; readonly problem: string | undefined } {
+function readAll(
+  chunks: readonly Uint8Array[],
+  bodyBytesMax = 1000,
+): { readonly frames: Frame[]; readonly problem: string | undefined } {
   const read: Frame[] = [];
   const reader = new PeerFrameReader(bodyBytesMax, (lane, body) => read.push({ lane, body: body.slice() }));
   for (const chunk of chunks) {

@@ -140,7 +140,8 @@ export class PeerFrameReader {
     if (bytes[offset + 10] !== ((mix >>> 16) & 0xff) || bytes[offset + 11] !== mix >>> 24)
       return "the bytes are not frames of this protocol";
     const lane = LANES[code];
-    if (version !== FRAME_VERSION) return `the frames have version ${version}, and this program reads only version ${FRAME_VERSION}`;
+    if (version !== FRAME_VERSION)
+      return `the frames have version ${version}, and this program reads only version ${FRAME_VERSION}`;
     if (lane === undefined) return `a frame on the unknown lane ${code}`;
     if (length === 0) return "an empty frame";
     if (length > this.bodyBytesMax) return `a frame of ${length} bytes is above the limit of ${this.bodyBytesMax}`;

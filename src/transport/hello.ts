@@ -153,8 +153,21 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
   }
   const [clusterId, memberId, incarnation, name, peerAddress = ""] = texts as [string, string, string, string, string?];
   if (!isMemberId(memberId)) return undefined;
-  const hello = { clusterId, memberId, incarnation, name, peerAddress, bootId, protocolMin, protocolMax, featureLevel, electionTimeoutMs };
+  const hello = {
+    clusterId,
+    memberId,
+    incarnation,
+    name,
+    peerAddress,
+    bootId,
+    protocolMin,
+    protocolMax,
+    featureLevel,
+    electionTimeoutMs,
+  };
   const hasWanted = body.byteLength >= at + 2 + ID_BYTES && view.getUint16(at, true) === ID_BYTES;
   const wanted = hasWanted ? decodeText(body.subarray(at + 2, at + 2 + ID_BYTES)) : undefined;
-  return wanted !== undefined && isMemberId(wanted) ? { kind: "hello", purpose, hello, wanted } : { kind: "hello", purpose, hello };
+  return wanted !== undefined && isMemberId(wanted)
+    ? { kind: "hello", purpose, hello, wanted }
+    : { kind: "hello", purpose, hello };
 }

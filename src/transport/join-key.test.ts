@@ -9,7 +9,10 @@ const OLD = "o".repeat(32);
 const NEW = "n".repeat(32);
 
 /** Opens two members that dial each other. */
-async function pair(t: TestContext, ...settings: readonly (LinkSecurity | undefined)[]): Promise<readonly [TestMember, TestMember]> {
+async function pair(
+  t: TestContext,
+  ...settings: readonly (LinkSecurity | undefined)[]
+): Promise<readonly [TestMember, TestMember]> {
   const members = await Promise.all(settings.map((tls, at) => new TestMember(at + 1).open(tls === undefined ? {} : { tls })));
   t.after(() => Promise.all(members.map(({ transport }) => transport.close())));
   for (const { transport } of members) transport.setPeers(members.map(({ address }) => address));
@@ -31,7 +34,9 @@ test("members talk in each step of a change of their join key", SOON, async (t) 
 test("nobody without the join key gets a link, whichever side dials", SOON, async (t) => {
   for (const other of [{ joinKeys: [NEW] }, MEMBER_TLS, { ...MEMBER_TLS, rejectUnauthorized: false }, undefined]) {
     const [member, stranger] = await pair(t, { joinKeys: [OLD] }, other);
-    await eventually(() => failure(member, stranger) !== "" && failure(stranger, member) !== "" && member.refusedCallers.length > 0);
+    await eventually(
+      () => failure(member, stranger) !== "" && failure(stranger, member) !== "" && member.refusedCallers.length > 0,
+    );
     assert.deepEqual([...member.reports, ...stranger.reports], []);
     assert.equal(member.transport.connections.accepted + stranger.transport.connections.accepted, 0);
     assert.equal(member.refusedCallers[0]?.problem, "it has not shown the join key");

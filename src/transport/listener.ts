@@ -17,7 +17,14 @@ import { PeerConnection, KEEP_ALIVE_MS } from "./connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { decodeControl, encodeAnswer, type ControlFrame, type LinkPurpose } from "./hello.ts";
 import { protocolRefusal, type LinkContext } from "./outgoing-link.ts";
-import { contextOptions, listenerOptions, refusalOfCaller, verifiesCallers, type LinkSecurity, type TlsConfig } from "./peer-tls.ts";
+import {
+  contextOptions,
+  listenerOptions,
+  refusalOfCaller,
+  verifiesCallers,
+  type LinkSecurity,
+  type TlsConfig,
+} from "./peer-tls.ts";
 import { socketProblem } from "./socket-problem.ts";
 import type { Hello, Lane, RefusedCaller } from "./transport.ts";
 
@@ -113,7 +120,10 @@ export class Listener {
       if (code === "EADDRNOTAVAIL") {
         const own = machineAddresses().join(", ");
         const advice = "if the member has moved, let it listen at its new address, and it tells the others";
-        throw invalidArgument("peer.listen", `cannot listen on ${at}: this machine does not have that address, but ${own}; ${advice}`);
+        throw invalidArgument(
+          "peer.listen",
+          `cannot listen on ${at}: this machine does not have that address, but ${own}; ${advice}`,
+        );
       }
       if (code !== "EADDRINUSE") throw invalidArgument("peer.listen", `cannot listen on ${at}: ${code ?? message}`);
       throw new EngineError("IN_USE", `${at} is in use`, { what: "port", at }, { cause: error });
@@ -163,7 +173,8 @@ export class Listener {
     // The oldest stranger is closed, because it has had the most time. If the newest were refused
     // instead, a few idle strangers could keep the members out.
     const [oldest] = this.#strangers;
-    if (oldest !== undefined && this.#strangers.size >= this.#context.limits.strangersMax) this.#drop(oldest, "too many strangers");
+    if (oldest !== undefined && this.#strangers.size >= this.#context.limits.strangersMax)
+      this.#drop(oldest, "too many strangers");
     const stranger: Stranger = { socket, connection: undefined, timer: undefined, key };
     this.#strangers.add(stranger);
     this.#strangersByKey.set(key, stranger);

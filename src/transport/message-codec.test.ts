@@ -275,7 +275,14 @@ test("an offer whose configuration is malformed, or could not be in force, is re
     promotable: false,
   });
   const ids = ["a".repeat(16), "b".repeat(16)] as const;
-  const configuration = { incoming: ids, outgoing: [], learners: [], learnersNext: [], members: ids.map(member), featureLevel: 1 };
+  const configuration = {
+    incoming: ids,
+    outgoing: [],
+    learners: [],
+    learnersNext: [],
+    members: ids.map(member),
+    featureLevel: 1,
+  };
   const snapshot = { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0.5, configuration };
   const bytes = body({ kind: "InstallSnapshot", ...ends, term: 1, snapshot });
   const fields = bytes.byteLength - encodeConfiguration(configuration).byteLength;

@@ -65,7 +65,9 @@ export function encodeRaftMessage(message: Message, featureLevel: number = FEATU
       return parts;
     }
     case "AppendEntriesReply":
-      return [encodeFields(message, message.success ? FLAG_YES : 0, 3, message.index, message.conflictIndex, message.conflictTerm)];
+      return [
+        encodeFields(message, message.success ? FLAG_YES : 0, 3, message.index, message.conflictIndex, message.conflictTerm),
+      ];
     case "Heartbeat":
       if (featureLevel < MEMBERS_LEVEL) return [encodeFields(message, 0, 3, message.commitIndex, message.round, message.clockMs)];
       return [encodeFields(message, 0, 4, message.commitIndex, message.round, message.clockMs, message.leaderCommitIndex)];
@@ -183,7 +185,8 @@ export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message 
       const lastIncludedTerm = readCount(view, 24);
       // The lease clock of a snapshot may have fractions of a millisecond.
       const clockMs = view.getFloat64(32, true);
-      if (lastIncludedIndex < 0 || lastIncludedTerm < 0 || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
+      if (lastIncludedIndex < 0 || lastIncludedTerm < 0 || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER))
+        return undefined;
       const configuration = decodeConfiguration(body.subarray(HEADER_BYTES + 24));
       if (configuration === undefined) return undefined;
       const snapshot = { lastIncludedIndex, lastIncludedTerm, configuration, clockMs: clockMs + 0 };

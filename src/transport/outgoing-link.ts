@@ -254,11 +254,15 @@ export class OutgoingLink {
     this.#wasCalled = false;
     this.#refusal = undefined;
     const hosts = own.length > 0 ? [] : this.#places.flatMap((place) => ("host" in place ? [place.host] : []));
-    const unknown = hosts.map((host) => `the address of ${host} is not known: ${resolver.problem(host) ?? "it has none"}`).join("; ");
+    const unknown = hosts
+      .map((host) => `the address of ${host} is not known: ${resolver.problem(host) ?? "it has none"}`)
+      .join("; ");
     this.#unknown = own.length > 0 ? undefined : unknown;
     if (target === undefined) return this.#wait(unknown);
     this.#state = "dialling";
-    const socket = dial(target, this.#context.tls(), () => connection.sendHello(this.#context.hello(), this.#purpose, this.#peer));
+    const socket = dial(target, this.#context.tls(), () =>
+      connection.sendHello(this.#context.hello(), this.#purpose, this.#peer),
+    );
     const connection: PeerConnection = new PeerConnection(socket, limits, {
       onFrame: (lane, body) => this.#onFrame(connection, lane, body),
       onClosed: (reason) => this.#onClosed(connection, reason),
@@ -297,7 +301,8 @@ export class OutgoingLink {
 
   #onPong(): void {
     const { clock, meter } = this.#context;
-    if (this.#askedAt !== undefined && this.#purpose === "consensus") meter(this.#peer)?.roundTrips.add(clock.now() - this.#askedAt);
+    if (this.#askedAt !== undefined && this.#purpose === "consensus")
+      meter(this.#peer)?.roundTrips.add(clock.now() - this.#askedAt);
     this.#askedAt = undefined;
   }
 

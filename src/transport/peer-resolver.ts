@@ -160,7 +160,8 @@ export class PeerResolver {
         name.problem = problem ?? "it has no address";
         name.failures += 1;
       } else {
-        const changed = name.addresses.length !== addresses.length || name.addresses.some((address, i) => address !== addresses[i]);
+        const changed =
+          name.addresses.length !== addresses.length || name.addresses.some((address, i) => address !== addresses[i]);
         name.addresses = addresses;
         name.problem = undefined;
         name.failures = 0;

@@ -70,7 +70,11 @@ test("a caller that TLS refuses is reported with the reason, and one that only c
   const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, key);
   const issue = (lifeMs: number): TlsConfig => {
     const own = makeKey();
-    return { ca, key: own, cert: makeCertificate({ name: "n", kind: "server", hosts: ["127.0.0.1"], lifeMs }, own, { cert: ca, key }) };
+    return {
+      ca,
+      key: own,
+      cert: makeCertificate({ name: "n", kind: "server", hosts: ["127.0.0.1"], lifeMs }, own, { cert: ca, key }),
+    };
   };
   const a = await open(t, 1, { tls: issue(3_600_000) });
   const probe = connectPlain(portOf(a), "127.0.0.1");

@@ -40,7 +40,9 @@ export type LinkSecurity = TlsConfig | JoinKeys;
 /** Returns the options of a listener. */
 export function listenerOptions(config: LinkSecurity): TlsOptions {
   // refusalOfCaller() judges the certificate, because Node.js would not say whose it has refused.
-  return "joinKeys" in config ? listeningWithKeys(config) : { ...contextOptions(config), requestCert: true, rejectUnauthorized: false };
+  return "joinKeys" in config
+    ? listeningWithKeys(config)
+    : { ...contextOptions(config), requestCert: true, rejectUnauthorized: false };
 }
 
 /** Tells whether callers that are not refused have proved that they may be members. */
@@ -85,7 +87,12 @@ interface DialCertificate {
 export function createDialTls(config: LinkSecurity): DialTls {
   if ("joinKeys" in config) return config;
   const { serverName, rejectUnauthorized, rules, client } = config;
-  return { context: createPeerContext({ ...config, ...client }), serverName, rejectUnauthorized: rejectUnauthorized ?? true, rules };
+  return {
+    context: createPeerContext({ ...config, ...client }),
+    serverName,
+    rejectUnauthorized: rejectUnauthorized ?? true,
+    rules,
+  };
 }
 
 /**
@@ -100,7 +107,8 @@ export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return "it has shown no certificate";
   // Node.js has compared the certificate with the authority, and has not acted on the result.
-  if (!socket.authorized) return socketProblem(Object.assign(new Error("it is not valid"), { code: String(socket.authorizationError) }));
+  if (!socket.authorized)
+    return socketProblem(Object.assign(new Error("it is not valid"), { code: String(socket.authorizationError) }));
   if (client === undefined && !servesServers(certificate)) return "its certificate is valid only for clients";
   return rules === undefined ? undefined : refusalByRules(certificate, rules);
 }

@@ -30,7 +30,9 @@ export function askPlaces(context: LinkContext, places: readonly MemberPlace[], 
   }
   return new Promise((resolve, reject) => {
     const socket = dial(target, context.tls(), () => connection.sendControl(encodeQuestion(question)));
-    const timer = clock.setTimer(limits.handshakeTimeoutMs, () => connection.close(`no answer within ${limits.handshakeTimeoutMs} ms`));
+    const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
+      connection.close(`no answer within ${limits.handshakeTimeoutMs} ms`),
+    );
     const connection: PeerConnection = new PeerConnection(
       socket,
       { ...limits, handshakeFrameBytesMax: ANSWER_BYTES_MAX },

@@ -7,7 +7,12 @@ import { PeerSendQueue, type LaneBounds } from "./send-queue.ts";
 import { eventually } from "./test/test-member.ts";
 
 const SOON = { timeout: 20_000 };
-const BOUNDS: LaneBounds = { urgentBytesMax: 1 << 20, bulkBytesMax: 4 << 20, snapshotBytesMax: 1 << 20, socketBytesMax: 64 << 10 };
+const BOUNDS: LaneBounds = {
+  urgentBytesMax: 1 << 20,
+  bulkBytesMax: 4 << 20,
+  snapshotBytesMax: 1 << 20,
+  socketBytesMax: 64 << 10,
+};
 
 interface Pair {
   readonly near: Socket;
@@ -43,7 +48,10 @@ test("frames of any number of parts arrive complete and in the order of their la
     fc.uint8Array({ maxLength: 40 }),
     fc.integer({ min: 2000, max: 200_000 }).map((length) => new Uint8Array(length).fill(length)),
   );
-  const samples = fc.sample(fc.tuple(fc.constantFrom<FrameLane>("urgent", "bulk"), fc.array(part, { minLength: 1, maxLength: 5 })), 100);
+  const samples = fc.sample(
+    fc.tuple(fc.constantFrom<FrameLane>("urgent", "bulk"), fc.array(part, { minLength: 1, maxLength: 5 })),
+    100,
+  );
   const expected: Record<string, Buffer[]> = { urgent: [], bulk: [] };
   const written: number[] = [];
   let offered = 0;

@@ -31,7 +31,8 @@ const PROBLEMS: Readonly<Record<string, string>> = {
 export function socketProblem(error: NodeJS.ErrnoException & { readonly host?: string }): string {
   const { code, message, host } = error;
   if (code === undefined) return message;
-  const problem = code === "ERR_TLS_CERT_ALTNAME_INVALID" ? `its certificate is not for ${host ?? "this address"}` : PROBLEMS[code];
+  const problem =
+    code === "ERR_TLS_CERT_ALTNAME_INVALID" ? `its certificate is not for ${host ?? "this address"}` : PROBLEMS[code];
   return problem === undefined ? `${code}: ${message}` : `${problem} (${code})`;
 }
 

@@ -386,19 +386,23 @@ test("the reason for a missing link is not what others say at whose addresses th
   assert.deepEqual([...reasons], ["nobody listens there (ECONNREFUSED)"]);
 });
 
-test("a refusal by the side that dials is reported with its text, and a dial from the other side ends the wait", SOON, async (t) => {
-  const a = await open(t, 1);
-  const b = await open(t, 2);
-  a.judge = () => "wiped: see the manual";
-  a.transport.setPeers([b.address]);
-  await b.untilReport(`refused ${a.id}: wiped: see the manual`);
-  assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /refused by this side: wiped/);
-  await eventually(() => b.transport.connections.accepted === 0);
-  // Without this, `a` would wait for seconds before it dials again.
-  a.judge = () => undefined;
-  b.transport.setPeers([a.address]);
-  await a.untilReport(`up ${b.id}`);
-});
+test(
+  "a refusal by the side that dials is reported with its text, and a dial from the other side ends the wait",
+  SOON,
+  async (t) => {
+    const a = await open(t, 1);
+    const b = await open(t, 2);
+    a.judge = () => "wiped: see the manual";
+    a.transport.setPeers([b.address]);
+    await b.untilReport(`refused ${a.id}: wiped: see the manual`);
+    assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /refused by this side: wiped/);
+    await eventually(() => b.transport.connections.accepted === 0);
+    // Without this, `a` would wait for seconds before it dials again.
+    a.judge = () => undefined;
+    b.transport.setPeers([a.address]);
+    await a.untilReport(`up ${b.id}`);
+  },
+);
 
 test("after a refusal the next dial waits longer", SOON, async (t) => {
   const clock = new ManualClock();
@@ -604,7 +608,10 @@ test("a dial without an answer ends after the time for the handshake", SOON, asy
 });
 
 test("a link is closed if the first frame is not a hello", SOON, async (t) => {
-  const answers: readonly (readonly Uint8Array[])[] = [[new TextEncoder().encode("SSH-2.0-OpenSSH_9.6\r\n")], [new Uint8Array(100_000)]];
+  const answers: readonly (readonly Uint8Array[])[] = [
+    [new TextEncoder().encode("SSH-2.0-OpenSSH_9.6\r\n")],
+    [new Uint8Array(100_000)],
+  ];
   for (const answer of answers) {
     const listener = new RawListener();
     const a = await open(t, 1);

@@ -166,7 +166,9 @@ class TcpLinks implements TcpTransport {
       const bound: MemberPlace[] = [];
       for (const place of places) {
         // oxlint-disable-next-line no-await-in-loop -- a few, in their order
-        const listening = await this.#listener.listen("path" in place ? place : { ...place, host: await this.#resolveListen(place) });
+        const listening = await this.#listener.listen(
+          "path" in place ? place : { ...place, host: await this.#resolveListen(place) },
+        );
         bound.push("path" in listening ? listening : { ...place, port: listening.port });
       }
       this.#listening = formatMemberPlaces(bound);
@@ -258,7 +260,8 @@ class TcpLinks implements TcpTransport {
   linkCondition(peer: MemberId): LinkCondition | undefined {
     const known = this.#peers.get(peer);
     if (known === undefined) return undefined;
-    if (known.consensus === undefined) return { up: false, lastFailure: `its address ${JSON.stringify(known.address)} cannot be dialled` };
+    if (known.consensus === undefined)
+      return { up: false, lastFailure: `its address ${JSON.stringify(known.address)} cannot be dialled` };
     return { up: known.consensus.isUp, lastFailure: known.consensus.lastFailure };
   }
 
@@ -342,7 +345,8 @@ class TcpLinks implements TcpTransport {
     const ip = addresses.find((address) => isIP(address) === 4) ?? addresses[0];
     const problem = this.#resolver.problem(host);
     this.#resolver.release(host);
-    if (ip === undefined) throw invalidArgument("peer.listen", `the address of ${host} is not known: ${problem ?? "it has none"}`);
+    if (ip === undefined)
+      throw invalidArgument("peer.listen", `the address of ${host} is not known: ${problem ?? "it has none"}`);
     return ip;
   }
 

@@ -95,7 +95,10 @@ function messagesIn(parent: string): DescriptorInit[] {
 function enumsIn(parent: string): MessageInit<"google.protobuf.EnumDescriptorProto">[] {
   return Object.keys(ENUMS)
     .filter((name) => parentOf(name) === parent)
-    .map((name) => ({ name: lastOf(name), value: Object.entries(ENUMS[name]!).map(([value, number]) => ({ name: value, number })) }));
+    .map((name) => ({
+      name: lastOf(name),
+      value: Object.entries(ENUMS[name]!).map(([value, number]) => ({ name: value, number })),
+    }));
 }
 
 function parentOf(name: string): string {

@@ -7,7 +7,13 @@ import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { PackedEvents } from "../backend.ts";
 import { decodePutRequest, decodeRangeRequest } from "./hot-requests.ts";
 import { messageToJson } from "./json-codec.ts";
-import { encodeDeleteResponse, encodePointResponse, encodePutResponse, encodeRangeResponse, ResponseHeads } from "../kv-responses.ts";
+import {
+  encodeDeleteResponse,
+  encodePointResponse,
+  encodePutResponse,
+  encodeRangeResponse,
+  ResponseHeads,
+} from "../kv-responses.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, encodeProto } from "./message-codec.ts";
 import type { MessageName } from "../schema/messages.ts";
@@ -26,13 +32,17 @@ const DECODERS = {
 for (const [name, decode] of Object.entries(DECODERS) as [MessageName, (bytes: Uint8Array) => object][]) {
   void test(`${name}: the decoder by hand returns the same as that of the table`, () => {
     fc.assert(
-      fc.property(messageArbitrary(name), fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 2 }), (message, changes) => {
-        const bytes = Uint8Array.from(encodeProto(name, message as never));
-        for (const [at, byte] of changes) if (bytes.length > 0) bytes[at % bytes.length] = byte;
-        const byHand = attempt(() => decode(bytes));
-        const byTable = attempt(() => decodeProto(name, bytes));
-        assert.deepEqual(byHand, byTable);
-      }),
+      fc.property(
+        messageArbitrary(name),
+        fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 2 }),
+        (message, changes) => {
+          const bytes = Uint8Array.from(encodeProto(name, message as never));
+          for (const [at, byte] of changes) if (bytes.length > 0) bytes[at % bytes.length] = byte;
+          const byHand = attempt(() => decode(bytes));
+          const byTable = attempt(() => decodeProto(name, bytes));
+          assert.deepEqual(byHand, byTable);
+        },
+      ),
       { numRuns: 2_000 },
     );
   });
@@ -96,34 +106,43 @@ function headerOf(revision: number): object {
 
 void test("Responses that are written from packed answers have the same content", () => {
   fc.assert(
-    fc.property(fc.array(kvs, { maxLength: 4 }), revisions, fc.boolean(), fc.nat({ max: 1_000 }), (found, revision, more, count) => {
-      const writer = new ByteWriter();
-      for (const kv of found) pack(writer, kv);
-      const header = headerOf(revision);
-      const list = found.length === 0 ? {} : { kvs: found.map((kv) => kvJson(kv)) };
-      const rest = { ...(more ? { more } : {}), ...(count > 0 ? { count: String(count) } : {}) };
-      const range = encodeRangeResponse(heads, { kvs: writer.take(), returned: found.length, count, more, revision });
-      assert.deepEqual(json("etcdserverpb.RangeResponse", range), { header, ...list, ...rest });
+    fc.property(
+      fc.array(kvs, { maxLength: 4 }),
+      revisions,
+      fc.boolean(),
+      fc.nat({ max: 1_000 }),
+      (found, revision, more, count) => {
+        const writer = new ByteWriter();
+        for (const kv of found) pack(writer, kv);
+        const header = headerOf(revision);
+        const list = found.length === 0 ? {} : { kvs: found.map((kv) => kvJson(kv)) };
+        const rest = { ...(more ? { more } : {}), ...(count > 0 ? { count: String(count) } : {}) };
+        const range = encodeRangeResponse(heads, { kvs: writer.take(), returned: found.length, count, more, revision });
+        assert.deepEqual(json("etcdserverpb.RangeResponse", range), { header, ...list, ...rest });
 
-      const first = found[0];
-      const put = encodePutResponse(heads, revision, first);
-      assert.deepEqual(json("etcdserverpb.PutResponse", put), { header, ...(first === undefined ? {} : { prev_kv: kvJson(first) }) });
+        const first = found[0];
+        const put = encodePutResponse(heads, revision, first);
+        assert.deepEqual(json("etcdserverpb.PutResponse", put), {
+          header,
+          ...(first === undefined ? {} : { prev_kv: kvJson(first) }),
+        });
 
-      for (const keys_only of [true, false]) {
-        for (const count_only of [true, false]) {
-          const point = encodePointResponse(heads, revision, first, { keys_only, count_only });
-          const one = first === undefined ? {} : { ...(count_only ? {} : { kvs: [kvJson(first, !keys_only)] }), count: "1" };
-          assert.deepEqual(json("etcdserverpb.RangeResponse", point), { header, ...one });
+        for (const keys_only of [true, false]) {
+          for (const count_only of [true, false]) {
+            const point = encodePointResponse(heads, revision, first, { keys_only, count_only });
+            const one = first === undefined ? {} : { ...(count_only ? {} : { kvs: [kvJson(first, !keys_only)] }), count: "1" };
+            assert.deepEqual(json("etcdserverpb.RangeResponse", point), { header, ...one });
+          }
         }
-      }
 
-      const deletion = encodeDeleteResponse(heads, revision, count, found);
-      assert.deepEqual(json("etcdserverpb.DeleteRangeResponse", deletion), {
-        header,
-        ...(count > 0 ? { deleted: String(count) } : {}),
-        ...(found.length > 0 ? { prev_kvs: found.map((kv) => kvJson(kv)) } : {}),
-      });
-    }),
+        const deletion = encodeDeleteResponse(heads, revision, count, found);
+        assert.deepEqual(json("etcdserverpb.DeleteRangeResponse", deletion), {
+          header,
+          ...(count > 0 ? { deleted: String(count) } : {}),
+          ...(found.length > 0 ? { prev_kvs: found.map((kv) => kvJson(kv)) } : {}),
+        });
+      },
+    ),
     { numRuns: 300 },
   );
 });

@@ -263,7 +263,8 @@ function integerFromJson(key: string, type: FieldType, json: unknown): number | 
   const signed = type.kind === "int64" || type.kind === "int32";
   const bits = type.kind.endsWith("64") ? 64 : 32;
   const kept = signed ? BigInt.asIntN(bits, value) : BigInt.asUintN(bits, value);
-  if (kept !== value) throw new MalformedMessage(`${key}: it must be an integer of ${bits} bits${signed ? "" : ", and not negative"}`);
+  if (kept !== value)
+    throw new MalformedMessage(`${key}: it must be an integer of ${bits} bits${signed ? "" : ", and not negative"}`);
   if (type.isId) return BigInt.asUintN(64, value).toString(16).padStart(16, "0");
   const number = Number(value);
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(number, Number.MAX_SAFE_INTEGER));

@@ -55,7 +55,12 @@ for (const name of SERVED) {
 void test("Any bytes that are not a message are refused with MalformedMessage", () => {
   const name = fc.constantFrom(...SERVED);
   const mutated = name.chain((of) =>
-    fc.tuple(fc.constant(of), messageArbitrary(of), fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 4 }), fc.nat()),
+    fc.tuple(
+      fc.constant(of),
+      messageArbitrary(of),
+      fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { maxLength: 4 }),
+      fc.nat(),
+    ),
   );
   fc.assert(
     fc.property(mutated, ([of, message, changes, cut]) => {

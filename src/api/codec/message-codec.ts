@@ -64,7 +64,10 @@ function planOf(name: string): Plan {
         repeated: label === "repeated",
         explicit: label === "optional" || oneof !== undefined || kind === "message",
         oneof,
-        rivals: oneof === undefined ? [] : rows.filter(([other, { 2: its }]) => its === oneof && other !== field).map(([other]) => other),
+        rivals:
+          oneof === undefined
+            ? []
+            : rows.filter(([other, { 2: its }]) => its === oneof && other !== field).map(([other]) => other),
         wire: kind === "bytes" || kind === "string" || kind === "message" ? WIRE_BYTES : WIRE_VARINT,
         defaultValue: defaultOf(kind, isId),
         of,
@@ -178,7 +181,8 @@ function decodeScalar(field: Field, reader: ProtoReader): unknown {
  */
 function emptyOf(plan: Plan): Shape {
   const message: Shape = {};
-  for (const { name, repeated, explicit, defaultValue } of plan.fields) message[name] = repeated ? [] : explicit ? undefined : defaultValue;
+  for (const { name, repeated, explicit, defaultValue } of plan.fields)
+    message[name] = repeated ? [] : explicit ? undefined : defaultValue;
   return message;
 }
 

@@ -142,7 +142,10 @@ function checkedTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand 
   return txn;
 }
 
-function checkedKeys({ keys, revision }: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision"> {
+function checkedKeys({
+  keys,
+  revision,
+}: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision"> {
   const reader = new ReadReader(keys);
   let count = 0;
   while (count <= READS_MAX && reader.next() !== undefined) count++;

@@ -60,8 +60,10 @@ export function packAnswer(answer: RemoteAnswer, revision: number): MessageInit<
 export function unpackAnswer({ fields, packed }: ProtoMessage<"d_engine.remote.Answer">): RemoteAnswer {
   const answer = JSON.parse(fields) as RemoteAnswer;
   PACKED.get(answer.kind)?.forEach((name, at) => Reflect.set(answer, name, packed[at] ?? NOTHING));
-  if (answer.kind === "leases") return { ...answer, idHigh: Uint32Array.from(answer.idHigh), idLow: Uint32Array.from(answer.idLow) };
-  if (answer.kind === "lease" && answer.found !== undefined) return { ...answer, found: { ...answer.found, keys: packed[0] ?? NOTHING } };
+  if (answer.kind === "leases")
+    return { ...answer, idHigh: Uint32Array.from(answer.idHigh), idLow: Uint32Array.from(answer.idLow) };
+  if (answer.kind === "lease" && answer.found !== undefined)
+    return { ...answer, found: { ...answer.found, keys: packed[0] ?? NOTHING } };
   return answer;
 }
 
@@ -71,5 +73,15 @@ export const WIRE_FILTERS: readonly ("puts" | "deletes" | undefined)[] = [undefi
 
 /** Returns a message for a watch. The fields that are left out are empty. */
 export function watchedOf(call: CallId, fields: Partial<Watched> & Pick<Watched, "what">): Watched {
-  return { kind: "watched", call, revision: 0, bytes: NOTHING, count: 0, reason: undefined, compactRevision: 0, more: false, ...fields };
+  return {
+    kind: "watched",
+    call,
+    revision: 0,
+    bytes: NOTHING,
+    count: 0,
+    reason: undefined,
+    compactRevision: 0,
+    more: false,
+    ...fields,
+  };
 }

@@ -117,19 +117,37 @@ test("no valid request with some bytes changed makes the member fail", async (co
   const { engine, stream, next, errors } = await begin(context);
   const random = new SimRandom(1);
   const valid = [
-    write((batch) => [batch.put(KEY, KEY, { ttlMs: 5 }), batch.increment(bytes("n"), 1), batch.deleteRange(ALL), batch.compact(3)]),
-    write((batch) => [batch.grantLease("a", 50), batch.renewLeases(["a"]), batch.put(KEY, KEY, { lease: "a" }), batch.revokeLease("a")]),
+    write((batch) => [
+      batch.put(KEY, KEY, { ttlMs: 5 }),
+      batch.increment(bytes("n"), 1),
+      batch.deleteRange(ALL),
+      batch.compact(3),
+    ]),
+    write((batch) => [
+      batch.grantLease("a", 50),
+      batch.renewLeases(["a"]),
+      batch.put(KEY, KEY, { lease: "a" }),
+      batch.revokeLease("a"),
+    ]),
     write((batch) => batch.txn(txnOf(RANGE, DELETE)), { low: (5 << 16) + 1, sequence: 2, acked: 1 }),
     opening(4),
     { read: { ...READ, revision: 2 }, freshness: { consistency: 2, min_revision: 1, staleness_ms_max: 5 } },
     { read_txn: txnOf(RANGE, { kind: "get", key: KEY }) },
     { range: { txn: txnOf(RANGE), bytes_max: 10, pin: true, pinned: 3 } },
     { watch: { start: KEY, end: bytes("z"), from_revision: 2, only: 1, reset_on_gap: true, progress_ms: 9, credit_bytes: 99 } },
-    ...[{ credit: 99 }, { progress: true }, { hash: 2 }, { backup: 0 }, { backup: 3 }, { lease: { id: "000000000000000a", keys: true } }],
+    ...[
+      { credit: 99 },
+      { progress: true },
+      { hash: 2 },
+      { backup: 0 },
+      { backup: 3 },
+      { lease: { id: "000000000000000a", keys: true } },
+    ],
   ].map((request) => encodeProto("d_engine.remote.Request", { timeout_ms: 100, ...request }));
   for (let i = 1; i <= MUTATIONS; i++) {
     const changed = new Uint8Array(random.pick(valid));
-    for (let left = random.below(4); left > 0; left--) changed[random.below(changed.length)] = random.pick([0, 1, 255, random.below(256)]);
+    for (let left = random.below(4); left > 0; left--)
+      changed[random.below(changed.length)] = random.pick([0, 1, 255, random.below(256)]);
     const id = random.below(200);
     if (random.chance(0.7)) stream.send({ id, cancel: true });
     try {

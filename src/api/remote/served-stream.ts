@@ -105,7 +105,9 @@ export class ServedStream implements WatchOutlet {
     if (context.ended || ENDED_STATES.has(status.state.value.kind)) throw notServing();
     this.#told = status.node;
     this.send({ kind: "hello", status: publicStatus(status.node), limits: this.#limits, leaderlessMs: status.leaderlessMs });
-    await Promise.all([status.state, status.leader, status.members].map((value) => this.#follow(value.follow(this.#closed.signal))));
+    await Promise.all(
+      [status.state, status.leader, status.members].map((value) => this.#follow(value.follow(this.#closed.signal))),
+    );
   }
 
   async #follow(changes: AsyncIterable<unknown>): Promise<void> {
@@ -185,7 +187,8 @@ export class ServedStream implements WatchOutlet {
   }
 
   #fail(call: CallId, error: unknown): void {
-    const isGone = EngineError.is(error, "CLOSED") || (EngineError.is(error, "UNAVAILABLE") && ENDED_STATES.has(error.details.reason));
+    const isGone =
+      EngineError.is(error, "CLOSED") || (EngineError.is(error, "UNAVAILABLE") && ENDED_STATES.has(error.details.reason));
     if (isGone || !EngineError.is(error)) this.#end(error);
     else this.send({ kind: "failed", call, error: toWire(error) });
   }

@@ -45,7 +45,9 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
       context.admit(call);
       await memberOf(context, id);
       const peerAddress = addressOf(peerURLs);
-      return change(context, () => context.backend.client.cluster.updateAddress(id, peerAddress, { timeoutMs: REQUEST_TIMEOUT_MS }));
+      return change(context, () =>
+        context.backend.client.cluster.updateAddress(id, peerAddress, { timeoutMs: REQUEST_TIMEOUT_MS }),
+      );
     },
     MemberPromote: async ({ ID: id }, call) => {
       context.admit(call);
@@ -77,7 +79,10 @@ export async function memberOf(context: ServiceContext, id: string): Promise<Eng
 async function change(
   context: ServiceContext,
   run: () => Promise<Members>,
-): Promise<{ readonly header: MessageInit<"etcdserverpb.ResponseHeader">; readonly members: MessageInit<"etcdserverpb.Member">[] }> {
+): Promise<{
+  readonly header: MessageInit<"etcdserverpb.ResponseHeader">;
+  readonly members: MessageInit<"etcdserverpb.Member">[];
+}> {
   try {
     const { members } = await run();
     return { header: context.header(0), members: members.map((member) => memberMessage(context, member)) };
@@ -121,7 +126,9 @@ function memberMessage(context: ServiceContext, member: EngineMember): MessageIn
     ID: id,
     name,
     peerURLs:
-      peerAddress === "" ? [PEER_URL_DEFAULT] : peerAddress.split(",").map((address) => urlOf(address, context.backend.isLinkSecure)),
+      peerAddress === ""
+        ? [PEER_URL_DEFAULT]
+        : peerAddress.split(",").map((address) => urlOf(address, context.backend.isLinkSecure)),
     clientURLs: own.every((url) => recorded.includes(url)) ? recorded : own,
     isLearner: role === "learner",
   };

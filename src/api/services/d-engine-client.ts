@@ -51,7 +51,9 @@ export function raftClientService(context: ServiceContext): ServiceHandlers<"d_e
 }
 
 /** Returns the handlers of the cluster service. */
-export function clusterManagementService(context: ServiceContext): ServiceHandlers<"d_engine.server.cluster.ClusterManagementService"> {
+export function clusterManagementService(
+  context: ServiceContext,
+): ServiceHandlers<"d_engine.server.cluster.ClusterManagementService"> {
   return {
     GetClusterMetadata: () => {
       const { members, role } = context.backend.node;
@@ -133,7 +135,10 @@ async function read(context: ServiceContext, request: ReadRequest): Promise<Clie
   const { keys, consistency_policy: policy } = request;
   const consistency = policy === undefined ? undefined : POLICIES[policy];
   if (keys.length === 0 || keys.length > READ_KEYS_MAX || (policy !== undefined && consistency === undefined))
-    return { error: ERRORS.INVALID_REQUEST, metadata: { debug_message: "the request must have 1 to 65,536 keys and a known policy" } };
+    return {
+      error: ERRORS.INVALID_REQUEST,
+      metadata: { debug_message: "the request must have 1 to 65,536 keys and a known policy" },
+    };
   const found = await context.backend.client.getMany(keys, { consistency });
   const results: MessageInit<"d_engine.client.ClientResult">[] = [];
   for (const [i, kv] of found.entries()) if (kv !== undefined) results.push({ key: keys[i]!, value: kv.value });
@@ -293,7 +298,8 @@ async function watchMembership(
     stop.abort();
   });
   for await (const { members, index } of context.backend.client.watchMembers({ signal: stop.signal })) {
-    const idsOf = (role: "voter" | "learner"): number[] => members.filter((member) => member.role === role).map(({ id }) => shortId(id));
+    const idsOf = (role: "voter" | "learner"): number[] =>
+      members.filter((member) => member.role === role).map(({ id }) => shortId(id));
     const hasRoom = call.send({ members: idsOf("voter"), learners: idsOf("learner"), committed_index: index });
     if (!hasRoom) await call.writable();
   }

@@ -2,7 +2,16 @@
  * The Election service. Candidates with values wait for their turn, and the oldest candidate leads.
  * This leader belongs to an application, and has nothing to do with Raft's leader.
  */
-import { CANDIDATE_LEASE_TTL, candidateKey, candidatesOf, findOldest, ifHeld, stand, waitForTurn, withRoom } from "./lock-queue.ts";
+import {
+  CANDIDATE_LEASE_TTL,
+  candidateKey,
+  candidatesOf,
+  findOldest,
+  ifHeld,
+  stand,
+  waitForTurn,
+  withRoom,
+} from "./lock-queue.ts";
 import { compareBytes, intervalOf } from "../../core/bytes.ts";
 import { KEY_BYTES_MAX } from "../../core/kv/limits.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";

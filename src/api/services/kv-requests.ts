@@ -86,7 +86,10 @@ export function sortLate(
   found: UnpackedKv[],
 ): { readonly kvs: readonly MessageInit<"mvccpb.KeyValue">[]; readonly more: boolean } {
   const sorted = found.toSorted((a, b) => compareBy(request.sort_target, a, b));
-  return { kvs: sorted.slice(0, request.limit).map((kv) => kvMessage(kv, !request.keys_only)), more: sorted.length > request.limit };
+  return {
+    kvs: sorted.slice(0, request.limit).map((kv) => kvMessage(kv, !request.keys_only)),
+    more: sorted.length > request.limit,
+  };
 }
 
 /** Returns a kv as a message. */

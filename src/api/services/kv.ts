@@ -12,7 +12,13 @@ import { Later, type CallContext, type LongMessage } from "../../rpc/index.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
 import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
 import { readInterval } from "../intervals.ts";
-import { encodeDeleteResponse, encodePointResponse, encodePutResponse, encodeRangeResponse, type ResponseHeads } from "../kv-responses.ts";
+import {
+  encodeDeleteResponse,
+  encodePointResponse,
+  encodePutResponse,
+  encodeRangeResponse,
+  type ResponseHeads,
+} from "../kv-responses.ts";
 import { prefixRange, unpack } from "../range-pages.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 import { packingStatus, type ServiceContext } from "../service-context.ts";
@@ -166,7 +172,10 @@ class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
 
 async function previousOf(context: ServiceContext, key: Uint8Array, revision: number): Promise<UnpackedKv | undefined> {
   const interval = readInterval(key, NO_END);
-  const { first } = await context.backend.range({ ...prefixRange(key, { limit: 1, revision: revision - 1 }), interval }, "eventual");
+  const { first } = await context.backend.range(
+    { ...prefixRange(key, { limit: 1, revision: revision - 1 }), interval },
+    "eventual",
+  );
   return unpack(first)[0];
 }
 

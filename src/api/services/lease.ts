@@ -82,7 +82,10 @@ function leaseId(random: Random): string {
   }
 }
 
-type KeepAliveCall = DuplexStream<ProtoMessage<"etcdserverpb.LeaseKeepAliveRequest">, ServiceAnswer<"etcdserverpb.LeaseKeepAliveResponse">>;
+type KeepAliveCall = DuplexStream<
+  ProtoMessage<"etcdserverpb.LeaseKeepAliveRequest">,
+  ServiceAnswer<"etcdserverpb.LeaseKeepAliveResponse">
+>;
 
 /**
  * Answers each request of a stream, in order. It reads no further while many answers wait, so a

@@ -79,7 +79,16 @@ export function stand(
   candidate: { readonly key: Uint8Array; readonly value: Uint8Array; readonly lease: string },
 ): Promise<Candidacy> {
   const { key, value, lease } = candidate;
-  const put: TxnCommandOp = { kind: "put", key, value, lease, ttlMs: undefined, ignoreValue: false, ignoreLease: false, prevKv: false };
+  const put: TxnCommandOp = {
+    kind: "put",
+    key,
+    value,
+    lease,
+    ttlMs: undefined,
+    ignoreValue: false,
+    ignoreLease: false,
+    prevKv: false,
+  };
   const txn: TxnCommand = { compare: [created(key, 0)], success: [put], failure: [{ kind: "get", key }] };
   return context
     .write(
@@ -141,7 +150,16 @@ export async function findOldest(
 
 function candidatesBy(order: RangeRequest["order"], name: Uint8Array, maxCreateRevision?: number): RangeRequest {
   const interval = candidatesOf(name);
-  return { interval, limit: 1, order, sortBy: "createRevision", keysOnly: false, countOnly: false, revision: undefined, maxCreateRevision };
+  return {
+    interval,
+    limit: 1,
+    order,
+    sortBy: "createRevision",
+    keysOnly: false,
+    countOnly: false,
+    revision: undefined,
+    maxCreateRevision,
+  };
 }
 
 /**

@@ -9,7 +9,14 @@ import { varintBytes, writeVarint } from "../codec/proto-writer.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { ServiceAnswer } from "../handlers.ts";
-import { encodeDeleteResponse, encodeRangeResponse, packedBytes, writePacked, type Heads, type PackedRange } from "../kv-responses.ts";
+import {
+  encodeDeleteResponse,
+  encodeRangeResponse,
+  packedBytes,
+  writePacked,
+  type Heads,
+  type PackedRange,
+} from "../kv-responses.ts";
 import { lastKeyOf, prefixRange, SMALL_PAGE_BYTES, type RangePages } from "../range-pages.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
@@ -91,7 +98,10 @@ export async function longMessage(
 async function measure(pages: RangePages, encoding: PageEncoding): Promise<{ readonly bytes: number; readonly more: boolean }> {
   let bytes = 0;
   let more = false;
-  const measured = pages.read((page) => ({ bytes: encoding.fieldsBytes?.(page) ?? encoding.fields(page).length, more: page.more }));
+  const measured = pages.read((page) => ({
+    bytes: encoding.fieldsBytes?.(page) ?? encoding.fields(page).length,
+    more: page.more,
+  }));
   for await (const page of measured) {
     bytes += page.bytes;
     ({ more } = page);

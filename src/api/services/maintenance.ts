@@ -42,7 +42,10 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
 export function alarmsOf(context: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
   const { backend } = context;
   const node = backend.node;
-  const alarms: MessageInit<"etcdserverpb.AlarmMember">[] = node.fullMembers.map((memberID) => ({ memberID, alarm: ALARM_NOSPACE }));
+  const alarms: MessageInit<"etcdserverpb.AlarmMember">[] = node.fullMembers.map((memberID) => ({
+    memberID,
+    alarm: ALARM_NOSPACE,
+  }));
   for (const memberID of node.corruptMembers) alarms.push({ memberID, alarm: ALARM_CORRUPT });
   return alarms;
 }

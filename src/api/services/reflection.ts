@@ -31,7 +31,8 @@ function answerOf(request: Request): Response {
   if (request.list_services !== undefined) {
     return { list_services_response: { service: Object.keys(SERVICES).map((name) => ({ name })) } };
   }
-  if (request.file_by_filename !== undefined) return filesFrom(protoFileNamed(request.file_by_filename), request.file_by_filename);
+  if (request.file_by_filename !== undefined)
+    return filesFrom(protoFileNamed(request.file_by_filename), request.file_by_filename);
   if (request.file_containing_symbol !== undefined)
     return filesFrom(fileWith(request.file_containing_symbol), request.file_containing_symbol);
   return { error_response: { error_code: UNIMPLEMENTED, error_message: "there are no extensions" } };
@@ -41,7 +42,8 @@ function answerOf(request: Request): Response {
 function fileWith(symbol: string): ProtoFile | undefined {
   const isService = Object.keys(SERVICES).some(
     (service) =>
-      symbol === service || Object.keys(SERVICES[service as keyof typeof SERVICES]).some((name) => symbol === `${service}.${name}`),
+      symbol === service ||
+      Object.keys(SERVICES[service as keyof typeof SERVICES]).some((name) => symbol === `${service}.${name}`),
   );
   return isService || symbol in MESSAGES || symbol in ENUMS ? fileOf(symbol) : undefined;
 }

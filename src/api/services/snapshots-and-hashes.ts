@@ -74,7 +74,11 @@ export async function snapshot(
 }
 
 /** Returns the estimate of the remaining bytes. */
-async function sendPart(part: Uint8Array, leftBefore: number, send: (blob: Uint8Array, left: number) => Promise<void>): Promise<number> {
+async function sendPart(
+  part: Uint8Array,
+  leftBefore: number,
+  send: (blob: Uint8Array, left: number) => Promise<void>,
+): Promise<number> {
   let left = leftBefore;
   for (let at = 0; at < part.byteLength; at += BLOB_BYTES_MAX) {
     const blob = part.subarray(at, at + BLOB_BYTES_MAX);

@@ -34,7 +34,11 @@ const RESULTS: readonly CompareResult[] = ["equal", "greater", "less", "not"];
 const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"] as const;
 
 /** Handles a transaction. */
-export function txn(context: ServiceContext, request: TxnMessage, call: CallContext): Promise<ServiceAnswer<"etcdserverpb.TxnResponse">> {
+export function txn(
+  context: ServiceContext,
+  request: TxnMessage,
+  call: CallContext,
+): Promise<ServiceAnswer<"etcdserverpb.TxnResponse">> {
   const { txnOpsMax } = context.backend;
   const command = txnCommand(request, txnOpsMax);
   context.admit(call);
@@ -50,7 +54,11 @@ export function txn(context: ServiceContext, request: TxnMessage, call: CallCont
  * Runs a transaction that only reads, without the log. If every range is serializable, it needs no
  * majority.
  */
-async function read(context: ServiceContext, request: TxnMessage, command: TxnCommand): Promise<ServiceAnswer<"etcdserverpb.TxnResponse">> {
+async function read(
+  context: ServiceContext,
+  request: TxnMessage,
+  command: TxnCommand,
+): Promise<ServiceAnswer<"etcdserverpb.TxnResponse">> {
   const ops = [...request.success, ...request.failure];
   const isLocal = ops.length > 0 && ops.every((op) => op.request_range?.serializable === true);
   try {
@@ -195,7 +203,8 @@ function responseOf(op: OpMessage, answers: TxnAnswerReader): Uint8Array {
 
 function rangeResponse(range: ProtoMessage<"etcdserverpb.RangeRequest">, answers: TxnAnswerReader): Uint8Array {
   const { revision, number: count, more, items } = answers;
-  if (!isSortedLate(range)) return encodeRangeResponse(INNER_HEADS, { kvs: answers.packedKvs(), returned: items, count, more, revision });
+  if (!isSortedLate(range))
+    return encodeRangeResponse(INNER_HEADS, { kvs: answers.packedKvs(), returned: items, count, more, revision });
   const late = sortLate(range, answers.kvs());
   return encodeProto("etcdserverpb.RangeResponse", { header: { revision }, kvs: late.kvs, more: more || late.more, count });
 }

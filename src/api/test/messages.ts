@@ -3,7 +3,9 @@ import fc from "fast-check";
 import { ENUMS, fieldsOf, fieldTypeOf, MESSAGES, type FieldType, type MessageName } from "../schema/messages.ts";
 
 /** The messages of the services. */
-export const SERVED: readonly MessageName[] = (Object.keys(MESSAGES) as MessageName[]).filter((name) => !name.startsWith("google."));
+export const SERVED: readonly MessageName[] = (Object.keys(MESSAGES) as MessageName[]).filter(
+  (name) => !name.startsWith("google."),
+);
 
 /** Returns a message of this type, with some of its fields. */
 export function messageArbitrary(name: string, depth = 0): fc.Arbitrary<Record<string, unknown>> {
@@ -31,7 +33,10 @@ export function messageArbitrary(name: string, depth = 0): fc.Arbitrary<Record<s
 function valueArbitrary(type: FieldType, depth: number): fc.Arbitrary<unknown> {
   if (type.isId) {
     return fc
-      .oneof(fc.bigInt({ min: 0n, max: (1n << 64n) - 1n }), fc.constantFrom(0n, 1n, (1n << 63n) - 1n, 1n << 63n, (1n << 64n) - 1n))
+      .oneof(
+        fc.bigInt({ min: 0n, max: (1n << 64n) - 1n }),
+        fc.constantFrom(0n, 1n, (1n << 63n) - 1n, 1n << 63n, (1n << 64n) - 1n),
+      )
       .map((id) => id.toString(16).padStart(16, "0"));
   }
   switch (type.kind) {

@@ -57,7 +57,8 @@ class Client {
       sendHead: () => {},
       onCancel: (cancel: () => void) => (this.#cancel = cancel),
       listen: ({ onMessage }: Parameters<WatchCall["listen"]>[0]) => {
-        this.#request = (request) => onMessage(decodeProto("etcdserverpb.WatchRequest", encodeProto("etcdserverpb.WatchRequest", request)));
+        this.#request = (request) =>
+          onMessage(decodeProto("etcdserverpb.WatchRequest", encodeProto("etcdserverpb.WatchRequest", request)));
       },
       send: (response: MessageInit<"etcdserverpb.WatchResponse">) => {
         this.onAnswer(decodeProto("etcdserverpb.WatchResponse", encodeProto("etcdserverpb.WatchResponse", response)));
@@ -111,7 +112,11 @@ class Client {
     assert.ok(!fragment || this.takesParts);
     this.batches.push(events.length);
     for (const { kv } of events)
-      this.sent.push({ key: Buffer.from(kv!.key).toString(), value: Buffer.from(kv!.value).toString(), revision: kv!.mod_revision });
+      this.sent.push({
+        key: Buffer.from(kv!.key).toString(),
+        value: Buffer.from(kv!.value).toString(),
+        revision: kv!.mod_revision,
+      });
     assert.ok(this.sent.at(-1)!.revision <= header!.revision);
   }
 
@@ -185,7 +190,10 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
       back: fc.constantFrom(-1, 0, 3, 1_000),
     }),
   },
-  { weight: 3, arbitrary: fc.record({ kind: fc.constant("take" as const), client: fc.nat(), count: fc.integer({ min: 1, max: 5 }) }) },
+  {
+    weight: 3,
+    arbitrary: fc.record({ kind: fc.constant("take" as const), client: fc.nat(), count: fc.integer({ min: 1, max: 5 }) }),
+  },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("progress" as const), client: fc.nat() }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant("close" as const), client: fc.nat() }) },
   { weight: 4, arbitrary: fc.constant({ kind: "turn" as const }) },
@@ -254,7 +262,9 @@ void test("Each watch is sent all events after its first revision, once and in o
     }),
     {
       numRuns: 60,
-      examples: [[[{ kind: "open", key: 1, takes: 0, back: 0 }, { kind: "txn" }, { kind: "put", key: 0, count: 1, bytes: 1 }], 1]],
+      examples: [
+        [[{ kind: "open", key: 1, takes: 0, back: 0 }, { kind: "txn" }, { kind: "put", key: 0, count: 1, bytes: 1 }], 1],
+      ],
       ...(process.env["SEED"] === undefined ? {} : { seed: Number(process.env["SEED"]) }),
     },
   );

@@ -129,7 +129,8 @@ export class WatchStream {
       return this.#refuse("mvcc: watcher range is empty");
     if (request.watch_id !== NO_ID && this.#isTaken(request.watch_id))
       return this.#refuse("mvcc: duplicate watch ID provided on the WatchStream");
-    if (this.#watches.size + this.#compacted.size >= STREAM_WATCHES_MAX) return this.#refuse("etcdserver: too many watches on one stream");
+    if (this.#watches.size + this.#compacted.size >= STREAM_WATCHES_MAX)
+      return this.#refuse("etcdserver: too many watches on one stream");
     const id = request.watch_id === NO_ID ? this.#newId() : request.watch_id;
     const watch = new StreamWatch(this, id, { request, interval: withShortBounds(readInterval(key, rangeEnd)) });
     this.#watches.set(id, watch);

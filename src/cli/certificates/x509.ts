@@ -3,7 +3,15 @@
  * Node.js makes the keys and signatures and can read certificates, but cannot write them. A
  * library does that. This file is loaded only when a certificate must be made.
  */
-import { createHash, createPrivateKey, createPublicKey, generateKeyPairSync, randomBytes, sign, X509Certificate } from "node:crypto";
+import {
+  createHash,
+  createPrivateKey,
+  createPublicKey,
+  generateKeyPairSync,
+  randomBytes,
+  sign,
+  X509Certificate,
+} from "node:crypto";
 import { isIP } from "node:net";
 import { AsnConvert, OctetString } from "@peculiar/asn1-schema";
 import {
@@ -103,7 +111,11 @@ export function makeCertificate(request: CertificateRequest, key: string, issuer
     extensions: new Extensions(extensions),
   });
   const signatureValue = sign("sha256", Buffer.from(AsnConvert.serialize(tbsCertificate)), issuerKey);
-  const certificate = new Certificate({ tbsCertificate, signatureAlgorithm: algorithm, signatureValue: arrayBufferOf(signatureValue) });
+  const certificate = new Certificate({
+    tbsCertificate,
+    signatureAlgorithm: algorithm,
+    signatureValue: arrayBufferOf(signatureValue),
+  });
   return new X509Certificate(Buffer.from(AsnConvert.serialize(certificate))).toString();
 }
 

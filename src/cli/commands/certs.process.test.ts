@@ -35,15 +35,27 @@ class SecureCluster {
       const file = (part: string): string => path.join(directory, "certs", name, `${part}.pem`);
       return [
         ...["--log-format", "text", "--cert-file", file("cert"), "--key-file", file("key"), "--trusted-ca-file", file("ca")],
-        ...["--client-cert-auth", "--peer-cert-file", file("cert"), "--peer-key-file", file("key"), "--peer-trusted-ca-file", file("ca")],
+        ...[
+          "--client-cert-auth",
+          "--peer-cert-file",
+          file("cert"),
+          "--peer-key-file",
+          file("key"),
+          "--peer-trusted-ca-file",
+          file("ca"),
+        ],
       ];
     };
-    return new SecureCluster(directory, await Servers.start(context, "ours", NAMES.length, { tls: "members and clients", flags }));
+    return new SecureCluster(
+      directory,
+      await Servers.start(context, "ours", NAMES.length, { tls: "members and clients", flags }),
+    );
   }
 
   /** Waits until every member uses the new certificates, for members and for clients. */
   async renewed(times: number): Promise<void> {
-    const counts = (): number[] => this.servers.programs().map(({ stderr }) => stderr.split("certificates were reread").length - 1);
+    const counts = (): number[] =>
+      this.servers.programs().map(({ stderr }) => stderr.split("certificates were reread").length - 1);
     while (counts().some((count) => count < 2 * times)) await sleep(50);
   }
 
@@ -54,7 +66,10 @@ class SecureCluster {
 
   etcdctl(...args: readonly string[]): string {
     const command = [...args, ...this.#tls("cacert", "cert", "key"), "--endpoints", this.endpoints.join(",")];
-    const { stdout, stderr, status } = spawnSync("etcdctl", command, { env: { ...process.env, ETCDCTL_API: "3" }, encoding: "utf8" });
+    const { stdout, stderr, status } = spawnSync("etcdctl", command, {
+      env: { ...process.env, ETCDCTL_API: "3" },
+      encoding: "utf8",
+    });
     assert.equal(status, 0, stderr);
     return stdout;
   }
@@ -75,7 +90,15 @@ test(
     assert.equal(made.code, EXIT.done, made.stderr);
     const cluster = await SecureCluster.start(context, directory);
     assert.equal((await cluster.call("put", "greeting", "hello")).code, EXIT.done);
-    const stranger = await run(["get", "greeting", "--endpoints", cluster.endpoints[0]!, "--insecure-skip-tls-verify", "--timeout", "2s"]);
+    const stranger = await run([
+      "get",
+      "greeting",
+      "--endpoints",
+      cluster.endpoints[0]!,
+      "--insecure-skip-tls-verify",
+      "--timeout",
+      "2s",
+    ]);
     assert.equal(stranger.code, EXIT.unavailable, "a client without a certificate is refused");
     const termOf = async (): Promise<number> => JSON.parse((await cluster.call("status", "-o", "json")).stdout).term;
     const term = await termOf();
@@ -154,10 +177,17 @@ test("certificates are made, listed and renewed, and only their owner can read t
     (await certs("create", "n1=https://[fd00::1]:2380,Db-1.example", "w=*.d-engine.svc", "app", "--days", "30")).code,
     EXIT.done,
   );
-  const listed = JSON.parse((await certs("list", "-o", "json")).stdout) as { readonly name: string; readonly hosts: readonly string[] }[];
+  const listed = JSON.parse((await certs("list", "-o", "json")).stdout) as {
+    readonly name: string;
+    readonly hosts: readonly string[];
+  }[];
   assert.deepEqual(
     listed.map(({ name, hosts }) => [name, ...hosts]),
-    [["app"], ["n1", "fd00::1", "db-1.example", "localhost", "127.0.0.1", "::1"], ["w", "*.d-engine.svc", "localhost", "127.0.0.1", "::1"]],
+    [
+      ["app"],
+      ["n1", "fd00::1", "db-1.example", "localhost", "127.0.0.1", "::1"],
+      ["w", "*.d-engine.svc", "localhost", "127.0.0.1", "::1"],
+    ],
   );
   for (const key of ["authority.pem", "n1/key.pem", "app/key.pem"])
     if (process.platform !== "win32") assert.equal(statSync(file(key)).mode & 0o777, 0o600, key);

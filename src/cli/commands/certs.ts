@@ -41,7 +41,12 @@ async function show(issued: readonly Issued[], line: CommandLine, world: World):
     const shown = issued.map(({ name, kind, hosts, expires }) => ({ name, kind, hosts, expires: expires.toISOString() }));
     await world.print(`${JSON.stringify(shown)}\n`);
   } else if (issued.length > 0) {
-    const rows = issued.map(({ name, kind, hosts, expires }) => [name, kind, expires.toISOString().slice(0, 10), hosts.join(",")]);
+    const rows = issued.map(({ name, kind, hosts, expires }) => [
+      name,
+      kind,
+      expires.toISOString().slice(0, 10),
+      hosts.join(","),
+    ]);
     await world.print(table([["name", "for a", "valid until", "hosts"], ...rows]));
   }
   return issued.length === 0 ? EXIT.no : EXIT.done;
@@ -66,7 +71,8 @@ const create: ProgramCommand = {
     const directory = await openDirectory(line);
     for (const { name } of wanted) {
       if (wanted.filter((each) => each.name === name).length > 1) throw usageError(`${name} is named twice`);
-      if (directory.has(name)) throw new ExitError(EXIT.refused, `${name} has a certificate: renew it, or remove its directory first`);
+      if (directory.has(name))
+        throw new ExitError(EXIT.refused, `${name} has a certificate: renew it, or remove its directory first`);
     }
     for (const request of wanted) directory.create(request, life);
     return show(
@@ -83,7 +89,9 @@ const renew: ProgramCommand = {
     summary: "Renews the certificates that are in the last third of their life.",
     words: [],
     options: [{ name: "all", kind: "flag", help: "Renews all certificates" }, DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
-    notes: ["The keys stay the same, so you only need to copy cert.pem. Servers use the new one within seconds, and at once after SIGHUP."],
+    notes: [
+      "The keys stay the same, so you only need to copy cert.pem. Servers use the new one within seconds, and at once after SIGHUP.",
+    ],
   },
   run: async (line, world) => {
     const life = lifeMs(line);
@@ -155,6 +163,7 @@ function hostOf(text: string): string {
   const host = (parseAddress(place) ?? parseAddress(`${place}:0`) ?? parseAddress(`[${place}]:0`))?.host;
   // A name may stand for all of its subdomains. The pods of a StatefulSet need that.
   const wildcard = place.startsWith("*.") ? parseAddress(`${place.slice(2)}:0`)?.host : undefined;
-  if (host === undefined && wildcard === undefined) throw usageError(`${JSON.stringify(text)} is neither a host's name nor an address`);
+  if (host === undefined && wildcard === undefined)
+    throw usageError(`${JSON.stringify(text)} is neither a host's name nor an address`);
   return host ?? `*.${wildcard}`;
 }

@@ -24,7 +24,11 @@ export const checkPerf: ProgramCommand = {
     options: [
       { name: "seconds", kind: "number", help: "Writes for this long. Default: 5" },
       { name: "clients", kind: "number", help: "Makes this many writes at the same time. Default: 50" },
-      { name: "prefix", kind: "text", help: "Writes keys with this prefix, and deletes them at the end. Default: d-engine/check-perf/" },
+      {
+        name: "prefix",
+        kind: "text",
+        help: "Writes keys with this prefix, and deletes them at the end. Default: d-engine/check-perf/",
+      },
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,
     ],
@@ -40,7 +44,9 @@ export const checkPerf: ProgramCommand = {
       const range = { key: prefix, range_end: prefixRangeEnd(prefix) };
       const { count } = await remote.call("etcdserverpb.KV", "Range", { ...range, count_only: true });
       if (count > 0)
-        throw usageError(`there are ${count} keys under the prefix already, and they would be deleted: choose another with --prefix`);
+        throw usageError(
+          `there are ${count} keys under the prefix already, and they would be deleted: choose another with --prefix`,
+        );
       const tookMs = new Float64Array(SAMPLES_MAX);
       let writes = 0;
       let failures = 0;
@@ -52,7 +58,9 @@ export const checkPerf: ProgramCommand = {
         ? setInterval(() => {
             const done = Math.min(1, (performance.now() - started) / (seconds * 1000));
             const filled = Math.round(done * BAR);
-            process.stderr.write(`\r[${"#".repeat(filled)}${".".repeat(BAR - filled)}] ${Math.round(done * 100)} % ${writes} writes`);
+            process.stderr.write(
+              `\r[${"#".repeat(filled)}${".".repeat(BAR - filled)}] ${Math.round(done * 100)} % ${writes} writes`,
+            );
           }, 200)
         : undefined;
       const writer = async (client: number): Promise<void> => {

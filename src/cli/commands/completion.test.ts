@@ -27,7 +27,10 @@ function offered(source: string, words: readonly string[]): readonly string[] {
 test("bash completes commands, their second words and their options", { skip: missing("bash") }, async () => {
   const source = await script("bash");
   assert.deepEqual(offered(source, ["pu"]), ["put"]);
-  assert.deepEqual(offered(source, [""]).toSorted(), [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0]))].toSorted());
+  assert.deepEqual(
+    offered(source, [""]).toSorted(),
+    [...new Set(commands.map(({ spec }) => spec.name.split(" ")[0]))].toSorted(),
+  );
   assert.deepEqual(offered(source, ["lease", "t"]), ["timetolive"]);
   assert.deepEqual(offered(source, ["lease", "timetolive", "--k"]), ["--keys", "--key"]);
   assert.deepEqual(offered(source, ["put", "--le"]), ["--lease"]);
@@ -44,7 +47,9 @@ test("zsh loads its script", { skip: missing("zsh") }, async () => {
 
 test("fish loads its script and completes", { skip: missing("fish") }, async () => {
   const source = await script("fish");
-  const { status, stdout, stderr } = spawnSync("fish", ["--no-config", "-c", `${source}\ncomplete -C 'd-engine pu'`], { encoding: "utf8" });
+  const { status, stdout, stderr } = spawnSync("fish", ["--no-config", "-c", `${source}\ncomplete -C 'd-engine pu'`], {
+    encoding: "utf8",
+  });
   assert.deepEqual([status, stderr], [0, ""]);
   assert.match(stdout, /^put\t/m);
 });
@@ -52,7 +57,8 @@ test("fish loads its script and completes", { skip: missing("fish") }, async () 
 test("each script knows every command, and other shells are refused", async () => {
   for (const shell of ["bash", "zsh", "fish"]) {
     const source = await script(shell);
-    for (const { spec } of commands) for (const word of spec.name.split(" ")) assert.ok(source.includes(word), `${shell}: ${word}`);
+    for (const { spec } of commands)
+      for (const word of spec.name.split(" ")) assert.ok(source.includes(word), `${shell}: ${word}`);
   }
   assert.equal((await run(["completion", "tcsh"])).code, EXIT.usage);
 });

@@ -38,7 +38,8 @@ function fileLine(setting: Setting, given: Given, stringify: typeof yaml.stringi
 export const configPrint: ProgramCommand = {
   spec: {
     name: "config print",
-    summary: "Shows the settings that serve would use, and where each comes from. You can save the answer as a configuration file.",
+    summary:
+      "Shows the settings that serve would use, and where each comes from. You can save the answer as a configuration file.",
     words: [],
     options,
   },
@@ -49,7 +50,9 @@ export const configPrint: ProgramCommand = {
       return its === undefined ? [] : [[setting, its]];
     });
     if (isJson(line, world))
-      await world.print(`${JSON.stringify(Object.fromEntries(given.map(([setting, its]) => [setting.name, fileValue(setting, its)])))}\n`);
+      await world.print(
+        `${JSON.stringify(Object.fromEntries(given.map(([setting, its]) => [setting.name, fileValue(setting, its)])))}\n`,
+      );
     else {
       const { stringify } = await import("yaml");
       await world.print(given.map(([setting, its]) => fileLine(setting, its, stringify)).join(""));

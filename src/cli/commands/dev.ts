@@ -64,7 +64,9 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
       const started = await Promise.allSettled(nodes.map(start));
       for (const each of started) if (each.status === "rejected") throw each.reason;
       await nodes[0]?.running?.engine.waitReady({ signal: world.signal });
-      world.say(`${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`);
+      world.say(
+        `${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`,
+      );
       world.say('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
       await prompt({ nodes, start, stop, commands: all() }, world);
       return EXIT.done;
@@ -100,7 +102,9 @@ async function prompt(dev: Dev, world: World): Promise<void> {
   lines.on("SIGINT", () => (running === undefined ? lines.close() : running.abort()));
   if (isTerminal) lines.prompt();
   for await (const typed of lines) {
-    const words = [...typed.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(([, double, single, plain]) => double ?? single ?? plain ?? "");
+    const words = [...typed.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(
+      ([, double, single, plain]) => double ?? single ?? plain ?? "",
+    );
     if (words[0] === "exit" || words[0] === "quit") break;
     running = new AbortController();
     const signal = AbortSignal.any([world.signal, running.signal]);
@@ -132,8 +136,10 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
   const known = dev.commands.filter(
     ({ spec }) => !["dev", "serve", "start", "completion", "config print", "config check"].includes(spec.name),
   );
-  if (first === "help") return world.print(`${known.map(({ spec }) => `${spec.name}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
-  const command = known.find(({ spec }) => spec.name === words.slice(0, 2).join(" ")) ?? known.find(({ spec }) => spec.name === first);
+  if (first === "help")
+    return world.print(`${known.map(({ spec }) => `${spec.name}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
+  const command =
+    known.find(({ spec }) => spec.name === words.slice(0, 2).join(" ")) ?? known.find(({ spec }) => spec.name === first);
   if (command === undefined) throw usageError(`no command ${JSON.stringify(first)}; help lists them`);
   const endpoints = dev.nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
   const environment = { ...world.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") };

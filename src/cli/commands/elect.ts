@@ -24,7 +24,8 @@ export const elect: ProgramCommand = {
     const value = line.optionalWord("value");
     if (name === "") throw usageError("ELECTION is empty");
     if (line.flag("listen") && value !== undefined) throw usageError("--listen takes no VALUE");
-    if (!line.flag("listen") && value === undefined) throw usageError("VALUE is missing: the others see it while this process leads");
+    if (!line.flag("listen") && value === undefined)
+      throw usageError("VALUE is missing: the others see it while this process leads");
     const json = isJson(line, world);
     return withRemote(line, world, async (remote) => {
       return value === undefined
@@ -36,7 +37,12 @@ export const elect: ProgramCommand = {
 
 async function observe(remote: Remote, name: string, json: boolean, world: World): Promise<ExitCode> {
   try {
-    for await (const { kv } of remote.stream("v3electionpb.Election", "Observe", { name: encodeText(name) }, { signal: world.signal })) {
+    for await (const { kv } of remote.stream(
+      "v3electionpb.Election",
+      "Observe",
+      { name: encodeText(name) },
+      { signal: world.signal },
+    )) {
       if (kv === undefined) continue;
       const leader = { key: jsonBytes(kv.key), value: jsonBytes(kv.value) };
       await world.print(json ? `${JSON.stringify(leader)}\n` : `${shown(kv.key)}\n${shown(kv.value)}\n`);
@@ -58,7 +64,9 @@ async function campaign(
   try {
     const request = { name: encodeText(name), lease: held.lease, value: encodeText(value) };
     const answer = await held
-      .ask(() => remote.call("v3electionpb.Election", "Campaign", request, { signal: held.signal, timeoutMs: Number.POSITIVE_INFINITY }))
+      .ask(() =>
+        remote.call("v3electionpb.Election", "Campaign", request, { signal: held.signal, timeoutMs: Number.POSITIVE_INFINITY }),
+      )
       .catch((error: unknown) => {
         if (world.signal.aborted) return undefined;
         throw held.isLost ? lost(name) : error;

@@ -22,7 +22,11 @@ interface Asked<T> {
 const worst = (found: readonly Asked<unknown>[]): ExitCode => found.find(({ code }) => code !== EXIT.done)?.code ?? EXIT.done;
 
 /** Makes a call to each endpoint separately. With --cluster it calls every member. */
-export async function atEach<T>(line: CommandLine, world: World, ask: (remote: Remote) => Promise<T>): Promise<readonly Asked<T>[]> {
+export async function atEach<T>(
+  line: CommandLine,
+  world: World,
+  ask: (remote: Remote) => Promise<T>,
+): Promise<readonly Asked<T>[]> {
   const first = remoteOf(line, world);
   let endpoints = first.endpoints;
   try {
@@ -57,7 +61,12 @@ export async function atEach<T>(line: CommandLine, world: World, ask: (remote: R
 
 const CLUSTER_OPTION = { name: "cluster", kind: "flag", help: "Asks all members, not only those in --endpoints" } as const;
 export const endpointStatus: ProgramCommand = {
-  spec: { name: "endpoint status", summary: "Shows the state of each server.", words: [], options: [CLUSTER_OPTION, ...ASKING_OPTIONS] },
+  spec: {
+    name: "endpoint status",
+    summary: "Shows the state of each server.",
+    words: [],
+    options: [CLUSTER_OPTION, ...ASKING_OPTIONS],
+  },
   run: async (line, world) => {
     const found = await atEach(line, world, (remote) => remote.call("etcdserverpb.Maintenance", "Status", {}));
     if (isJson(line, world)) await world.print(`${JSON.stringify(found.map(statusJson))}\n`);
@@ -138,7 +147,9 @@ export const endpointHealth: ProgramCommand = {
     else
       for (const { endpoint, error, tookMs } of found)
         await world.print(
-          error === undefined ? `${endpoint} is healthy: answered in ${tookMs.toFixed(1)} ms\n` : `${endpoint} is not healthy: ${error}\n`,
+          error === undefined
+            ? `${endpoint} is healthy: answered in ${tookMs.toFixed(1)} ms\n`
+            : `${endpoint} is not healthy: ${error}\n`,
         );
     return found.some(({ error }) => error !== undefined) ? EXIT.no : EXIT.done;
   },

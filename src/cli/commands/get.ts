@@ -76,7 +76,9 @@ function rangeRequestOf(line: CommandLine): MessageInit<"etcdserverpb.RangeReque
     ...keyRangeOf(line),
     limit,
     revision,
-    ...(sorts ? { sort_order: line.text("order") === "descend" ? 2 : 1, sort_target: TARGETS.indexOf(line.text("sort-by") ?? "key") } : {}),
+    ...(sorts
+      ? { sort_order: line.text("order") === "descend" ? 2 : 1, sort_target: TARGETS.indexOf(line.text("sort-by") ?? "key") }
+      : {}),
     keys_only: line.flag("keys-only"),
     count_only: line.flag("count-only"),
     serializable: consistency === "s" || consistency === "eventual",

@@ -67,7 +67,10 @@ export const leaseTimeToLive: ProgramCommand = {
   },
   run: async (line, world) => {
     return withRemote(line, world, async (remote) => {
-      const answer = await remote.call("etcdserverpb.Lease", "LeaseTimeToLive", { ID: leaseId(line.word("id")), keys: line.flag("keys") });
+      const answer = await remote.call("etcdserverpb.Lease", "LeaseTimeToLive", {
+        ID: leaseId(line.word("id")),
+        keys: line.flag("keys"),
+      });
       const isThere = answer.TTL >= 0;
       if (isJson(line, world)) {
         const keys = line.flag("keys") ? { keys: answer.keys.map(jsonBytes) } : {};
@@ -75,7 +78,9 @@ export const leaseTimeToLive: ProgramCommand = {
           `${JSON.stringify(isThere ? { id: answer.ID, ttlSeconds: answer.grantedTTL, remainingSeconds: answer.TTL, ...keys } : null)}\n`,
         );
       } else if (isThere) {
-        await world.print(`${answer.TTL} of ${answer.grantedTTL} seconds left\n${answer.keys.map((key) => `${shown(key)}\n`).join("")}`);
+        await world.print(
+          `${answer.TTL} of ${answer.grantedTTL} seconds left\n${answer.keys.map((key) => `${shown(key)}\n`).join("")}`,
+        );
       } else world.say(`there is no lease ${answer.ID}`);
       return isThere ? EXIT.done : EXIT.no;
     });

@@ -54,7 +54,8 @@ export const lock: ProgramCommand = {
 };
 
 /** The error of a lock or an election that was lost. */
-export const lost = (name: string): ExitError => new ExitError(EXIT.refused, `${name} was lost: its lease could not be renewed in time`);
+export const lost = (name: string): ExitError =>
+  new ExitError(EXIT.refused, `${name} was lost: its lease could not be renewed in time`);
 
 /** Runs the command while the lock is held. Resolves with the exit code of the command. */
 async function runHeld(

@@ -16,14 +16,17 @@ async function* keysOf(answers: ReturnType<typeof pages>): AsyncGenerator<KeyVal
 export const locks: ProgramCommand = {
   spec: {
     name: "locks",
-    summary: "Shows who holds each lock or leads each election, and how many wait. It looks for keys NAME/LEASE that belong to that lease.",
+    summary:
+      "Shows who holds each lock or leads each election, and how many wait. It looks for keys NAME/LEASE that belong to that lease.",
     words: [{ name: "prefix", optional: true }],
     options: ASKING_OPTIONS,
   },
   run: async (line, world) => {
     const prefix = encodeText(line.optionalWord("prefix") ?? "");
     const interval =
-      prefix.length === 0 ? { key: Uint8Array.of(0), range_end: Uint8Array.of(0) } : { key: prefix, range_end: prefixRangeEnd(prefix) };
+      prefix.length === 0
+        ? { key: Uint8Array.of(0), range_end: Uint8Array.of(0) }
+        : { key: prefix, range_end: prefixRangeEnd(prefix) };
     const byName = new Map<string, KeyValueMessage[]>();
     let left = LOCK_KEYS_MAX;
     await withRemote(line, world, async (remote) => {

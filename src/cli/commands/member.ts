@@ -13,7 +13,8 @@ const DEACTIVATE = 2;
 const CORRUPT = 2;
 /** Accepts 1 to 16 hex digits. */
 export function memberId(text: string): string {
-  if (!/^[0-9a-f]{1,16}$/.test(text)) throw usageError(`a member's ID must be 1 to 16 lower-case hex digits, not ${JSON.stringify(text)}`);
+  if (!/^[0-9a-f]{1,16}$/.test(text))
+    throw usageError(`a member's ID must be 1 to 16 lower-case hex digits, not ${JSON.stringify(text)}`);
   return text.padStart(16, "0");
 }
 
@@ -84,8 +85,17 @@ const memberCommand = (
 });
 
 /** Makes a change that etcd does not have. */
-async function changeMember(remote: Remote, change: string, id: string, by = "0"): Promise<{ readonly members: readonly Member[] }> {
-  await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", { change, id: memberId(id), by: memberId(by) });
+async function changeMember(
+  remote: Remote,
+  change: string,
+  id: string,
+  by = "0",
+): Promise<{ readonly members: readonly Member[] }> {
+  await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", {
+    change,
+    id: memberId(id),
+    by: memberId(by),
+  });
   return remote.call("etcdserverpb.Cluster", "MemberList", {});
 }
 
@@ -116,7 +126,12 @@ export const memberCommands: readonly ProgramCommand[] = [
       const remote = remoteOf(line, world);
       try {
         if (line.flag("watch")) await followMembers(remote, line, world);
-        else await showMembers((await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true })).members, line, world);
+        else
+          await showMembers(
+            (await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true })).members,
+            line,
+            world,
+          );
         return EXIT.done;
       } finally {
         await remote.close();
@@ -133,7 +148,8 @@ export const memberCommands: readonly ProgramCommand[] = [
         "Then start the member: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. The first one that joins from URL becomes the member.",
       ],
     },
-    (remote, line) => remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.word("url")], isLearner: line.flag("learner") }),
+    (remote, line) =>
+      remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.word("url")], isLearner: line.flag("learner") }),
   ),
   memberCommand({ name: "member remove", summary: "Removes a member.", words: [{ name: "id" }] }, (remote, line) =>
     removeMember(remote, memberId(line.word("id"))),
@@ -142,7 +158,11 @@ export const memberCommands: readonly ProgramCommand[] = [
     changeMember(remote, "demote", line.word("id")),
   ),
   memberCommand(
-    { name: "member replace", summary: "Removes a member, and gives its vote to the learner BY.", words: [{ name: "id" }, { name: "by" }] },
+    {
+      name: "member replace",
+      summary: "Removes a member, and gives its vote to the learner BY.",
+      words: [{ name: "id" }, { name: "by" }],
+    },
     (remote, line) => changeMember(remote, "replace", line.word("id"), line.word("by")),
   ),
   memberCommand({ name: "member lead", summary: "Makes a voter the leader.", words: [{ name: "id" }] }, (remote, line) =>
@@ -159,7 +179,11 @@ export const memberCommands: readonly ProgramCommand[] = [
       notes: ["If it takes longer than --timeout, the member goes on. Run the command again to wait for it."],
     },
     async (remote, line) => {
-      await remote.call("etcdserverpb.Maintenance", "Alarm", { action: DEACTIVATE, memberID: memberId(line.word("id")), alarm: CORRUPT });
+      await remote.call("etcdserverpb.Maintenance", "Alarm", {
+        action: DEACTIVATE,
+        memberID: memberId(line.word("id")),
+        alarm: CORRUPT,
+      });
       return remote.call("etcdserverpb.Cluster", "MemberList", {});
     },
   ),
@@ -169,6 +193,7 @@ export const memberCommands: readonly ProgramCommand[] = [
       summary: "Changes the URL at which the other members reach a member.",
       words: [{ name: "id" }, { name: "url" }],
     },
-    (remote, line) => remote.call("etcdserverpb.Cluster", "MemberUpdate", { ID: memberId(line.word("id")), peerURLs: [line.word("url")] }),
+    (remote, line) =>
+      remote.call("etcdserverpb.Cluster", "MemberUpdate", { ID: memberId(line.word("id")), peerURLs: [line.word("url")] }),
   ),
 ];

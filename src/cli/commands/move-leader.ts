@@ -15,7 +15,12 @@ export const moveLeader: ProgramCommand = {
     });
     const leader = found.find(({ answer }) => answer === true)?.endpoint;
     const endpoints = leader === undefined ? undefined : [leader];
-    await withRemote(line, world, (remote) => remote.call("etcdserverpb.Maintenance", "MoveLeader", { targetID: target }), endpoints);
+    await withRemote(
+      line,
+      world,
+      (remote) => remote.call("etcdserverpb.Maintenance", "MoveLeader", { targetID: target }),
+      endpoints,
+    );
     await printAnswer(line, world, { leader: target }, `${target} leads\n`);
     return EXIT.done;
   },

@@ -23,7 +23,11 @@ export const put: ProgramCommand = {
     const word = line.optionalWord("value");
     const ignoresValue = line.flag("ignore-value");
     if (ignoresValue && word !== undefined) throw usageError("--ignore-value takes no VALUE");
-    const value = ignoresValue ? new Uint8Array(0) : word === undefined || word === "-" ? await readStdin(world) : encodeText(word);
+    const value = ignoresValue
+      ? new Uint8Array(0)
+      : word === undefined || word === "-"
+        ? await readStdin(world)
+        : encodeText(word);
     const lease = line.text("lease");
     return withRemote(line, world, async (remote) => {
       const answer = await remote.call("etcdserverpb.KV", "Put", {
@@ -49,6 +53,7 @@ export const put: ProgramCommand = {
 
 /** Accepts 1 to 16 hex digits, as etcdctl prints them. */
 export function leaseId(text: string): string {
-  if (!/^[0-9a-f]{1,16}$/.test(text)) throw usageError(`a lease's ID must be 1 to 16 lower-case hex digits, not ${JSON.stringify(text)}`);
+  if (!/^[0-9a-f]{1,16}$/.test(text))
+    throw usageError(`a lease's ID must be 1 to 16 lower-case hex digits, not ${JSON.stringify(text)}`);
   return text.padStart(16, "0");
 }

@@ -105,7 +105,8 @@ test(
     const joined = [start(0, [...list, "--initial-cluster-state", "existing"]), start(1, ["--join", peers[2]!])];
     await Promise.all(joined.map((member) => member.said(isReady)));
     const voters = async (): Promise<number> =>
-      (await run(["member", "list", "--endpoints", clients[2]!])).stdout.split("\n").filter((line) => / voter /.test(line)).length;
+      (await run(["member", "list", "--endpoints", clients[2]!])).stdout.split("\n").filter((line) => / voter /.test(line))
+        .length;
     while ((await voters()) < 3) await setTimeout(50);
     assert.equal((await run(["get", "after", "--print-value-only", "--endpoints", clients[0]!])).stdout, "1\n");
 

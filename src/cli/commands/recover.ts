@@ -11,7 +11,12 @@ export const recover: ProgramCommand = {
     words: [{ name: "directory", optional: true, rest: "words" }],
     options: [
       { name: "inspect", kind: "flag", help: "Shows what the data directories in DIRECTORY... hold, and which one is the best" },
-      { name: "from-survivor", kind: "text", value: "DIRECTORY", help: "Makes the new cluster from this data directory, after a question" },
+      {
+        name: "from-survivor",
+        kind: "text",
+        value: "DIRECTORY",
+        help: "Makes the new cluster from this data directory, after a question",
+      },
       {
         name: "data-dir",
         kind: "text",
@@ -45,7 +50,8 @@ export const recover: ProgramCommand = {
     if (from === undefined) throw usageError("--from-survivor is missing, or --inspect");
     if (line.rest.length > 0) throw usageError(`${JSON.stringify(line.rest[0])} is one word too many`);
     const asks = !line.flag("yes");
-    if (asks && !world.isTerminal.stdin) throw usageError("there is no terminal to ask at: say --yes if the majority is lost for good");
+    if (asks && !world.isTerminal.stdin)
+      throw usageError("there is no terminal to ask at: say --yes if the majority is lost for good");
     const dataDir = line.text("data-dir");
     const recovered = await recoverIf({ from, signal, dataDir }, async (survivor) => {
       world.say(asText([survivor], compareSurvivors([survivor])).trimEnd());
@@ -70,7 +76,8 @@ async function isConfirmed({ stdin, signal, say }: World): Promise<boolean> {
   return false;
 }
 
-const timeOf = ({ lastEntryAt }: SurvivorReport): string => (lastEntryAt === undefined ? "unknown" : new Date(lastEntryAt).toISOString());
+const timeOf = ({ lastEntryAt }: SurvivorReport): string =>
+  lastEntryAt === undefined ? "unknown" : new Date(lastEntryAt).toISOString();
 
 function asText(survivors: readonly SurvivorReport[], { best, missing, isMajority }: SurvivorsCompared): string {
   const rows = survivors.map((survivor) => {
@@ -87,8 +94,13 @@ function asText(survivors: readonly SurvivorReport[], { best, missing, isMajorit
       `entry ${stored.index}, revision ${stored.revision}`,
     ];
   });
-  const shown = table([["directory", "member", "cluster", "term", "last entry", "written", "revision", "keys", "stored state"], ...rows]);
-  const doubts = survivors.flatMap(({ directory, doubt }) => (doubt === undefined ? [] : [`${directory} is a bad choice: ${doubt}.\n`]));
+  const shown = table([
+    ["directory", "member", "cluster", "term", "last entry", "written", "revision", "keys", "stored state"],
+    ...rows,
+  ]);
+  const doubts = survivors.flatMap(({ directory, doubt }) =>
+    doubt === undefined ? [] : [`${directory} is a bad choice: ${doubt}.\n`],
+  );
   const judged = `${doubts.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best.\n`}`;
   if (isMajority)
     return `${shown}${judged}This is a majority of the voters: start them, and their cluster goes on. There is nothing to recover.\n`;

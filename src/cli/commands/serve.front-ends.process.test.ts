@@ -25,7 +25,13 @@ test(
     await get.said(/^1\n/);
     assert.equal(await get.ended, EXIT.done);
     // If a second server could listen on the same port, it would get half of the connections.
-    const second = ["serve", "--data-dir", path.join(temporaryDirectory(context), "data"), "--listen-client-urls", `http://${address}`];
+    const second = [
+      "serve",
+      "--data-dir",
+      path.join(temporaryDirectory(context), "data"),
+      "--listen-client-urls",
+      `http://${address}`,
+    ];
     assert.equal(await new Program(context, [...second, "--front-ends", "2"]).ended, EXIT.refused);
     program.child.kill("SIGTERM");
     assert.equal(await program.ended, EXIT.done);
@@ -39,7 +45,14 @@ test(
   async (context) => {
     const directory = temporaryDirectory(context);
     const listen = ["--listen-client-urls", `unix://${path.join(directory, "client.sock")}`];
-    const program = new Program(context, ["serve", "--data-dir", path.join(directory, "data"), "--log-format", "text", ...listen]);
+    const program = new Program(context, [
+      "serve",
+      "--data-dir",
+      path.join(directory, "data"),
+      "--log-format",
+      "text",
+      ...listen,
+    ]);
     await program.said(/ready to serve client requests/);
     const [, endpoint = ""] = await program.said(/put (--endpoints \S+) greeting hello\n/);
     assert.equal(await new Program(context, ["put", ...endpoint.split(" "), "greeting", "hello"]).ended, EXIT.done);

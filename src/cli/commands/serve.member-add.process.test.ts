@@ -35,8 +35,15 @@ test("new members start with the variables that etcdctl member add prints", { sk
       .map((line) => line.split(", "));
 
   // The third one is added before the second one has started, so it is printed without a name.
-  const added = [await run("member", "add", "n2", "--peer-urls", peerUrl(2)), await run("member", "add", "n1", "--peer-urls", peerUrl(1))];
-  assert.deepEqual((await members()).map(([, state, name]) => `${state} ${name}`).toSorted(), ["started n0", "unstarted ", "unstarted "]);
+  const added = [
+    await run("member", "add", "n2", "--peer-urls", peerUrl(2)),
+    await run("member", "add", "n1", "--peer-urls", peerUrl(1)),
+  ];
+  assert.deepEqual((await members()).map(([, state, name]) => `${state} ${name}`).toSorted(), [
+    "started n0",
+    "unstarted ",
+    "unstarted ",
+  ]);
   for (const [at, out] of added.entries()) {
     const environment = Object.fromEntries([...out.matchAll(/^(ETCD_\w+)="(.*)"$/gm)].map(([, name, value]) => [name!, value!]));
     assert.deepEqual(
@@ -48,7 +55,8 @@ test("new members start with the variables that etcdctl member add prints", { sk
     const [, id] = /^Member +([0-9a-f]+) added to cluster/.exec(out)!;
     const isVoter = async (): Promise<boolean> =>
       (await members()).some(
-        ([own, state, name, , , isLearner]) => own === id && state === "started" && name === `n${2 - at}` && isLearner === "false",
+        ([own, state, name, , , isLearner]) =>
+          own === id && state === "started" && name === `n${2 - at}` && isLearner === "false",
       );
     while (!(await isVoter())) await setTimeout(50);
   }

@@ -71,63 +71,89 @@ test(
   },
 );
 
-test("with the data directory memory: the server writes no file, and says that it keeps nothing", { timeout: 60_000 }, async (context) => {
-  const cwd = temporaryDirectory(context);
-  const program = new Program(context, ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"], { cwd });
-  await program.said(/"data":"memory: nothing is kept"/);
-  await program.said(/ready to serve client requests/);
-  assert.deepEqual(readdirSync(cwd), []);
-});
+test(
+  "with the data directory memory: the server writes no file, and says that it keeps nothing",
+  { timeout: 60_000 },
+  async (context) => {
+    const cwd = temporaryDirectory(context);
+    const program = new Program(context, ["serve", "--data-dir", "memory:", "--listen-client-urls", "http://127.0.0.1:0"], {
+      cwd,
+    });
+    await program.said(/"data":"memory: nothing is kept"/);
+    await program.said(/ready to serve client requests/);
+    assert.deepEqual(readdirSync(cwd), []);
+  },
+);
 
-test("initial-cluster has no effect if the directory already has the data of this member", { timeout: 120_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
-  const data = path.join(directory, "data");
-  const [one = 0, two = 0] = await freePorts(2);
-  const serve = (args: readonly string[]): Program =>
-    new Program(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
-  const stop = async (program: Program): Promise<void> => {
-    program.child.kill("SIGTERM");
-    assert.equal(await program.ended, EXIT.done, program.stderr);
-  };
-  const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
-  const first = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`]);
-  const [, cluster = ""] = await first.said(/"cluster":"([0-9a-f]{16})/);
-  await first.said(/ready to serve client requests/);
-  await stop(first);
-  const lists = [`n1=http://127.0.0.1:${two}`, `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`, `other=http://127.0.0.1:${two}`];
-  for (const list of lists) {
-    const again = serve([...peer(two), "--initial-cluster", list]);
-    assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the member is still in the same cluster");
-    await again.said(/ready to serve client requests/);
-    assert.match(again.stderr, /and changes nothing: this member was founded with /);
-    await stop(again);
-  }
-  const same = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`, "--initial-cluster-token", "another"]);
-  await same.said(/ready to serve client requests/);
-  assert.doesNotMatch(same.stderr, /founded with/);
-  await stop(same);
-  const other = new Program(context, ["serve", "--name", "n2", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
-  assert.equal(await other.ended, EXIT.refused);
-  assert.match(other.stderr, /belongs to the member n1/);
-});
+test(
+  "initial-cluster has no effect if the directory already has the data of this member",
+  { timeout: 120_000 },
+  async (context) => {
+    const directory = temporaryDirectory(context);
+    const data = path.join(directory, "data");
+    const [one = 0, two = 0] = await freePorts(2);
+    const serve = (args: readonly string[]): Program =>
+      new Program(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
+    const stop = async (program: Program): Promise<void> => {
+      program.child.kill("SIGTERM");
+      assert.equal(await program.ended, EXIT.done, program.stderr);
+    };
+    const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
+    const first = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`]);
+    const [, cluster = ""] = await first.said(/"cluster":"([0-9a-f]{16})/);
+    await first.said(/ready to serve client requests/);
+    await stop(first);
+    const lists = [
+      `n1=http://127.0.0.1:${two}`,
+      `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`,
+      `other=http://127.0.0.1:${two}`,
+    ];
+    for (const list of lists) {
+      const again = serve([...peer(two), "--initial-cluster", list]);
+      assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the member is still in the same cluster");
+      await again.said(/ready to serve client requests/);
+      assert.match(again.stderr, /and changes nothing: this member was founded with /);
+      await stop(again);
+    }
+    const same = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`, "--initial-cluster-token", "another"]);
+    await same.said(/ready to serve client requests/);
+    assert.doesNotMatch(same.stderr, /founded with/);
+    await stop(same);
+    const other = new Program(context, [
+      "serve",
+      "--name",
+      "n2",
+      "--data-dir",
+      data,
+      "--listen-client-urls",
+      "http://127.0.0.1:0",
+    ]);
+    assert.equal(await other.ended, EXIT.refused);
+    assert.match(other.stderr, /belongs to the member n1/);
+  },
+);
 
-test("a backup that was restored for a single member can be served with any initial-cluster", { timeout: 60_000 }, async (context) => {
-  const { address, directory } = await startServer(context);
-  const file = path.join(directory, "backup");
-  const data = path.join(directory, "restored");
-  await at(address, "put", "a", "b");
-  assert.equal((await at(address, "snapshot", "save", file)).code, EXIT.done);
-  assert.equal((await run(["snapshot", "restore", file, "--data-dir", data, "--name", "n1"])).code, EXIT.done);
-  const [port = 0] = await freePorts(1);
-  const url = `http://127.0.0.1:${port}`;
-  const program = new Program(context, [
-    ...["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"],
-    ...["--listen-peer-urls", url, "--initial-cluster", `n1=${url}`],
-  ]);
-  const [, restored = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
-  await program.said(/ready to serve client requests/);
-  assert.equal((await at(restored, "get", "a")).stdout, "a\nb\n");
-});
+test(
+  "a backup that was restored for a single member can be served with any initial-cluster",
+  { timeout: 60_000 },
+  async (context) => {
+    const { address, directory } = await startServer(context);
+    const file = path.join(directory, "backup");
+    const data = path.join(directory, "restored");
+    await at(address, "put", "a", "b");
+    assert.equal((await at(address, "snapshot", "save", file)).code, EXIT.done);
+    assert.equal((await run(["snapshot", "restore", file, "--data-dir", data, "--name", "n1"])).code, EXIT.done);
+    const [port = 0] = await freePorts(1);
+    const url = `http://127.0.0.1:${port}`;
+    const program = new Program(context, [
+      ...["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"],
+      ...["--listen-peer-urls", url, "--initial-cluster", `n1=${url}`],
+    ]);
+    const [, restored = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
+    await program.said(/ready to serve client requests/);
+    assert.equal((await at(restored, "get", "a")).stdout, "a\nb\n");
+  },
+);
 
 test("a port in use is found before a cluster is founded", { timeout: 60_000 }, async (context) => {
   const { address, directory } = await startServer(context);
@@ -161,7 +187,12 @@ test("a second signal ends the server at once", { timeout: 60_000 }, async (cont
   const [one = 0, two = 0] = await freePorts(2);
   const program = new Program(context, [
     ...["serve", "--name", "n1", "--data-dir", path.join(directory, "data"), "--listen-client-urls", "http://127.0.0.1:0"],
-    ...["--listen-peer-urls", `http://127.0.0.1:${one}`, "--initial-cluster", `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`],
+    ...[
+      "--listen-peer-urls",
+      `http://127.0.0.1:${one}`,
+      "--initial-cluster",
+      `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`,
+    ],
   ]);
   const [, address = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
   const writing = at(address, "put", "a", "b", "--timeout", "1m");
@@ -231,7 +262,12 @@ test(
     const data = path.join(directory, "data");
     const [locked, why] = await end(["--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
     assert.deepEqual([locked, /"level":"error".*"message":".*in use/.test(why)], [EXIT.refused, true], why);
-    const [taken, whyTaken] = await end(["--data-dir", path.join(directory, "other"), "--listen-client-urls", `http://${address}`]);
+    const [taken, whyTaken] = await end([
+      "--data-dir",
+      path.join(directory, "other"),
+      "--listen-client-urls",
+      `http://${address}`,
+    ]);
     assert.equal(taken, EXIT.refused);
     assert.match(whyTaken, /another process listens on/);
     assert.deepEqual((await end(["--nmae", "x"]))[0], EXIT.usage);
@@ -277,7 +313,10 @@ test("every line of a JSON log is JSON, even if the server does not start", { ti
   assert.equal(await program.ended, EXIT.done);
   const lines = parsed(program.stderr);
   for (const { level, time, message } of lines)
-    assert.ok(["info", "warn"].includes(String(level)) && !Number.isNaN(Date.parse(String(time))) && message !== "", program.stderr);
+    assert.ok(
+      ["info", "warn"].includes(String(level)) && !Number.isNaN(Date.parse(String(time))) && message !== "",
+      program.stderr,
+    );
   assert.match(String(lines[0]?.["message"]), /^snapshot-count \(flag\) changes nothing/);
   assert.ok(lines.some(({ message, clients }) => message === "serving" && clients === `http://${address}`));
   for (const args of [
@@ -325,7 +364,8 @@ test("--listen-metrics-urls has /metrics and the probes, and nothing else", { ti
     assert.equal(status, 200);
     assert.match(text, /^etcd_server_has_leader 1$/m);
     for (const probe of ["/health", "/livez", "/readyz"]) assert.equal((await get(place, probe))[0], 200, probe);
-    for (const other of ["/version", "/kv/a", "/v3/kv/range", "/", "/metrics/x"]) assert.equal((await get(place, other))[0], 404, other);
+    for (const other of ["/version", "/kv/a", "/v3/kv/range", "/", "/metrics/x"])
+      assert.equal((await get(place, other))[0], 404, other);
     const closed = connect({ port: Number(place.split(":")[1]), allowHalfOpen: true }).end(
       "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n",
     );
@@ -365,7 +405,11 @@ test(
     assert.equal((await at(address, "put", "a", "b", "--cacert", cert, ...mine)).code, EXIT.done);
     assert.equal((await at(address, "get", "a", "--insecure-skip-tls-verify", ...mine)).stdout, "a\nb\n");
     assert.equal((await at(address.replace("127.0.0.1", "localhost"), "get", "a", "--cacert", cert, ...mine)).stdout, "a\nb\n");
-    assert.equal((await at(address, "get", "a", "--cacert", cert)).code, EXIT.unavailable, "a client without a certificate is refused");
+    assert.equal(
+      (await at(address, "get", "a", "--cacert", cert)).code,
+      EXIT.unavailable,
+      "a client without a certificate is refused",
+    );
     assert.equal((await at(address, "get", "a", "--timeout", "2s")).code, EXIT.unavailable, "a client without TLS is refused");
     assert.equal(
       (await at(`https://${address}`, "get", "a", ...mine)).code,
@@ -391,27 +435,33 @@ test("metrics are served with the server's certificate if their URL says https",
   assert.equal((await get(clear, "/livez"))[0], 200);
 });
 
-test("members find each other through sockets in the file system, and by the second of two URLs", { timeout: 60_000 }, async (context) => {
-  const cwd = temporaryDirectory(context);
-  const [unused = 0] = await freePorts(1);
-  const list = `n1=unix://n1.sock,n2=http://127.0.0.1:${unused},n2=unix://n2.sock`;
-  const start = (name: string, advertised: string): Program =>
-    new Program(
-      context,
-      [
-        ...["serve", "--name", name, "--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `unix://${name}.sock`],
-        ...["--initial-advertise-peer-urls", advertised, "--initial-cluster", list],
-      ],
-      { cwd },
-    );
-  const members = [start("n1", "unix://n1.sock"), start("n2", `http://127.0.0.1:${unused},unix://n2.sock`)];
-  await Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
-  const [, address = ""] = await members[0]!.said(/"clients":"http:\/\/([^"]+)"/);
-  const response = await fetch(`http://${address}/v3/cluster/member/list`, { method: "POST", body: "{}" });
-  const { members: listed } = (await response.json()) as { readonly members: readonly { readonly peerURLs: readonly string[] }[] };
-  const urls = listed.flatMap(({ peerURLs }) => peerURLs);
-  assert.deepEqual(urls.toSorted(), [`http://127.0.0.1:${unused}`, "unix://n1.sock", "unix://n2.sock"]);
-});
+test(
+  "members find each other through sockets in the file system, and by the second of two URLs",
+  { timeout: 60_000 },
+  async (context) => {
+    const cwd = temporaryDirectory(context);
+    const [unused = 0] = await freePorts(1);
+    const list = `n1=unix://n1.sock,n2=http://127.0.0.1:${unused},n2=unix://n2.sock`;
+    const start = (name: string, advertised: string): Program =>
+      new Program(
+        context,
+        [
+          ...["serve", "--name", name, "--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `unix://${name}.sock`],
+          ...["--initial-advertise-peer-urls", advertised, "--initial-cluster", list],
+        ],
+        { cwd },
+      );
+    const members = [start("n1", "unix://n1.sock"), start("n2", `http://127.0.0.1:${unused},unix://n2.sock`)];
+    await Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
+    const [, address = ""] = await members[0]!.said(/"clients":"http:\/\/([^"]+)"/);
+    const response = await fetch(`http://${address}/v3/cluster/member/list`, { method: "POST", body: "{}" });
+    const { members: listed } = (await response.json()) as {
+      readonly members: readonly { readonly peerURLs: readonly string[] }[];
+    };
+    const urls = listed.flatMap(({ peerURLs }) => peerURLs);
+    assert.deepEqual(urls.toSorted(), [`http://127.0.0.1:${unused}`, "unix://n1.sock", "unix://n2.sock"]);
+  },
+);
 
 /**
  * Prints the first datagram that arrives at the socket with this path. Node.js has no such sockets
@@ -498,7 +548,9 @@ test(
   async (context) => {
     const directory = temporaryDirectory(context);
     const ports = await freePorts(6);
-    const procfile = PROCFILE.replaceAll(/(CLIENT|PEER)(\d)/g, (_, kind, i) => String(ports[(kind === "PEER" ? 3 : 0) + Number(i) - 1]));
+    const procfile = PROCFILE.replaceAll(/(CLIENT|PEER)(\d)/g, (_, kind, i) =>
+      String(ports[(kind === "PEER" ? 3 : 0) + Number(i) - 1]),
+    );
     // The election timeout is so long that the test can tell a transfer of leadership from an
     // election.
     const environment = { ETCD_ELECTION_TIMEOUT: "8000", ETCD_HEARTBEAT_INTERVAL: "200" };
@@ -537,7 +589,9 @@ test(
     const [, silent = ""] = /not asked, .*: (.*)\n/.exec(cluster.stderr) ?? [];
     assert.equal((cluster.stdout.match(/is healthy/g)?.length ?? 0) + silent.split(", ").filter((name) => name !== "").length, 3);
 
-    const statuses = JSON.parse((await at(all, "endpoint", "status", "-o", "json")).stdout) as readonly { readonly role: string }[];
+    const statuses = JSON.parse((await at(all, "endpoint", "status", "-o", "json")).stdout) as readonly {
+      readonly role: string;
+    }[];
     const target = statuses.findIndex(({ role }) => role === "leader");
 
     // The watch goes on at another member, where it was.
@@ -558,33 +612,37 @@ test(
   },
 );
 
-test("a server joins a running one with --join, another as with etcd, and a removed one ends", { timeout: 90_000 }, async (context) => {
-  const directory = temporaryDirectory(context);
-  const ports = await freePorts(6);
-  const peers = ["a", "b", "c"].map((name, i) => `${name}=http://127.0.0.1:${ports[2 * i + 1]}`);
-  const start = (i: number, ...args: readonly string[]): Program => {
-    const name = "abc"[i]!;
-    const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peers[i]!.slice(2)];
-    return new Program(context, ["serve", "--name", name, "--data-dir", path.join(directory, name), ...urls, ...args]);
-  };
-  const isReady = /ready to serve client requests/;
-  const first = start(0);
-  await first.said(isReady);
-  const second = start(1, "--join", peers[0]!.slice(2));
-  const third = start(2, "--initial-cluster-state", "existing", "--initial-cluster", peers.join(","));
-  await Promise.all([second.said(isReady), third.said(isReady)]);
-  const list = async (): Promise<readonly string[]> => {
-    const { stdout } = await at(`127.0.0.1:${ports[2]}`, "member", "list");
-    return stdout.trimEnd().split("\n").slice(1);
-  };
-  while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
-  const id = (await list()).find((line) => / a +voter /.test(line))!.slice(0, 16);
-  const removed = await at(`127.0.0.1:${ports[4]}`, "member", "remove", id);
-  assert.equal(removed.code, EXIT.done);
-  assert.equal(await first.ended, EXIT.refused);
-  assert.match(first.stderr, /this member was removed from its cluster/);
-  assert.equal((await list()).length, 2);
-});
+test(
+  "a server joins a running one with --join, another as with etcd, and a removed one ends",
+  { timeout: 90_000 },
+  async (context) => {
+    const directory = temporaryDirectory(context);
+    const ports = await freePorts(6);
+    const peers = ["a", "b", "c"].map((name, i) => `${name}=http://127.0.0.1:${ports[2 * i + 1]}`);
+    const start = (i: number, ...args: readonly string[]): Program => {
+      const name = "abc"[i]!;
+      const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peers[i]!.slice(2)];
+      return new Program(context, ["serve", "--name", name, "--data-dir", path.join(directory, name), ...urls, ...args]);
+    };
+    const isReady = /ready to serve client requests/;
+    const first = start(0);
+    await first.said(isReady);
+    const second = start(1, "--join", peers[0]!.slice(2));
+    const third = start(2, "--initial-cluster-state", "existing", "--initial-cluster", peers.join(","));
+    await Promise.all([second.said(isReady), third.said(isReady)]);
+    const list = async (): Promise<readonly string[]> => {
+      const { stdout } = await at(`127.0.0.1:${ports[2]}`, "member", "list");
+      return stdout.trimEnd().split("\n").slice(1);
+    };
+    while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
+    const id = (await list()).find((line) => / a +voter /.test(line))!.slice(0, 16);
+    const removed = await at(`127.0.0.1:${ports[4]}`, "member", "remove", id);
+    assert.equal(removed.code, EXIT.done);
+    assert.equal(await first.ended, EXIT.refused);
+    assert.match(first.stderr, /this member was removed from its cluster/);
+    assert.equal((await list()).length, 2);
+  },
+);
 
 test(
   "a server goes on joining after a restart, comes back without its data, and leaves when it stops",

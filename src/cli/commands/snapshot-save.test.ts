@@ -42,8 +42,14 @@ test("the file of a backup can be shown and restored, and a server can start fro
   assert.match(again.stderr, /not empty/);
   const list = "n1=http://127.0.0.1:1,n2=http://127.0.0.1:2";
   const other = path.join(directory, "other");
-  assert.equal((await run(["snapshot", "restore", file, "--data-dir", other, "--name", "n3", "--initial-cluster", list])).code, EXIT.usage);
-  assert.equal((await run(["snapshot", "restore", file, "--data-dir", other, "--name", "n2", "--initial-cluster", list])).code, EXIT.done);
+  assert.equal(
+    (await run(["snapshot", "restore", file, "--data-dir", other, "--name", "n3", "--initial-cluster", list])).code,
+    EXIT.usage,
+  );
+  assert.equal(
+    (await run(["snapshot", "restore", file, "--data-dir", other, "--name", "n2", "--initial-cluster", list])).code,
+    EXIT.done,
+  );
 
   assert.equal((await run(["snapshot", "status", path.join(directory, "none")])).code, EXIT.usage);
   assert.equal((await run(["snapshot", "status", directory])).code, EXIT.usage);

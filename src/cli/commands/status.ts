@@ -11,7 +11,10 @@ function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefine
   const level = ["level", `feature level ${levels.cluster}`];
   if (levels.cluster === levels.newest) return [level];
   const older = levels.heldBackBy.join(", ");
-  return [level, ["upgrade", older === "" ? "can be finished: d-engine upgrade finish" : `an older version still runs on ${older}`]];
+  return [
+    level,
+    ["upgrade", older === "" ? "can be finished: d-engine upgrade finish" : `an older version still runs on ${older}`],
+  ];
 }
 
 export const status: ProgramCommand = {
@@ -37,7 +40,9 @@ export const status: ProgramCommand = {
       const leader = members.find(({ ID }) => ID === answer.leader);
       if (isJson(line, world)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", answer }) as Record<string, unknown>;
-        await world.print(`${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })) })}\n`);
+        await world.print(
+          `${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })) })}\n`,
+        );
       } else {
         const revision = answer.header?.revision ?? 0;
         const quota = answer.dbSizeQuota > 0 ? ` of ${size(answer.dbSizeQuota)}` : "";

@@ -20,12 +20,17 @@ export const tree: ProgramCommand = {
     name: "tree",
     summary: "Shows the keys as a tree. Each / begins a new level.",
     words: [{ name: "prefix", optional: true }],
-    options: [{ name: "depth", kind: "number", help: "Shows this many levels, and only counts the keys below them" }, ...ASKING_OPTIONS],
+    options: [
+      { name: "depth", kind: "number", help: "Shows this many levels, and only counts the keys below them" },
+      ...ASKING_OPTIONS,
+    ],
   },
   run: async (line, world) => {
     const prefix = encodeText(line.optionalWord("prefix") ?? "");
     const interval =
-      prefix.length === 0 ? { key: Uint8Array.of(0), range_end: Uint8Array.of(0) } : { key: prefix, range_end: prefixRangeEnd(prefix) };
+      prefix.length === 0
+        ? { key: Uint8Array.of(0), range_end: Uint8Array.of(0) }
+        : { key: prefix, range_end: prefixRangeEnd(prefix) };
     const depth = line.number("depth") ?? Number.POSITIVE_INFINITY;
     if (depth < 1) throw usageError("--depth must be at least 1");
     const root: Branch = { branches: new Map(), keys: 0 };

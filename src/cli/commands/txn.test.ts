@@ -36,7 +36,10 @@ test("the three groups of lines are the comparisons, the operations if they hold
 test("text in single quotes is one word without escapes, and an apostrophe within a word does not begin a quotation", () => {
   const { compare, success } = parseTxn(`value('a b') = 'it"s \\n'\n\nput 'k 1' '{"b": [1, 2]}'\nput it's ''\n`);
   assert.deepEqual(plain(compare), [{ key: "a b", target: 3, result: 0, value: 'it"s \\n' }]);
-  assert.deepEqual(plain(success), [{ request_put: { key: "k 1", value: '{"b": [1, 2]}' } }, { request_put: { key: "it's", value: "" } }]);
+  assert.deepEqual(plain(success), [
+    { request_put: { key: "k 1", value: '{"b": [1, 2]}' } },
+    { request_put: { key: "it's", value: "" } },
+  ]);
   assert.throws(
     () => parseTxn("\n\nput a 'b c"),
     (error: unknown) => error instanceof ExitError && /line 3.*quotation mark is missing/.test(error.message),
@@ -44,7 +47,11 @@ test("text in single quotes is one word without escapes, and an apostrophe withi
 });
 
 test("groups may be empty, and lines may end as on Windows", () => {
-  assert.deepEqual(plain(parseTxn("\r\nput a b\r\n")), { compare: [], success: [{ request_put: { key: "a", value: "b" } }], failure: [] });
+  assert.deepEqual(plain(parseTxn("\r\nput a b\r\n")), {
+    compare: [],
+    success: [{ request_put: { key: "a", value: "b" } }],
+    failure: [],
+  });
   assert.deepEqual(plain(parseTxn("")), { compare: [], success: [], failure: [] });
   assert.deepEqual(parseTxn("\n\nput a b").failure?.length, 1);
 });

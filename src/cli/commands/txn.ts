@@ -60,7 +60,17 @@ interface Line {
   readonly text: string;
 }
 
-const TARGETS: Readonly<Record<string, number>> = { ver: 0, version: 0, c: 1, create: 1, m: 2, mod: 2, val: 3, value: 3, lease: 4 };
+const TARGETS: Readonly<Record<string, number>> = {
+  ver: 0,
+  version: 0,
+  c: 1,
+  create: 1,
+  m: 2,
+  mod: 2,
+  val: 3,
+  value: 3,
+  lease: 4,
+};
 const RESULTS: Readonly<Record<string, number>> = { "=": 0, ">": 1, "<": 2, "!=": 3 };
 
 function parseCompare({ number, text }: Line): MessageInit<"etcdserverpb.Compare"> {
@@ -79,7 +89,11 @@ function parseCompare({ number, text }: Line): MessageInit<"etcdserverpb.Compare
   const count = /^\d+$/.test(valueText) ? Number(valueText) : Number.NaN;
   if (!Number.isSafeInteger(count))
     throw usageError(`line ${number}: ${name}() is compared with a whole number, not ${JSON.stringify(valueText)}`);
-  return target === 0 ? { ...base, version: count } : target === 1 ? { ...base, create_revision: count } : { ...base, mod_revision: count };
+  return target === 0
+    ? { ...base, version: count }
+    : target === 1
+      ? { ...base, create_revision: count }
+      : { ...base, mod_revision: count };
 }
 
 function parseOperation(line: Line): MessageInit<"etcdserverpb.RequestOp"> {

@@ -5,7 +5,8 @@ import { EXIT } from "../exit.ts";
 export const upgradeFinish: ProgramCommand = {
   spec: {
     name: "upgrade finish",
-    summary: "Lets the cluster use what is new in the version that all members run. After that, no member can go back to an older version.",
+    summary:
+      "Lets the cluster use what is new in the version that all members run. After that, no member can go back to an older version.",
     words: [],
     options: ASKING_OPTIONS,
   },

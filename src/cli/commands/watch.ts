@@ -50,7 +50,14 @@ export const watch: ProgramCommand = {
     if (startRevision < 0) throw usageError("--rev cannot be negative");
     const remote = remoteOf(line, world);
     try {
-      const settings = { range, startRevision, prevKv: line.flag("prev-kv"), json: isJson(line, world), command: line.rest, countMax };
+      const settings = {
+        range,
+        startRevision,
+        prevKv: line.flag("prev-kv"),
+        json: isJson(line, world),
+        command: line.rest,
+        countMax,
+      };
       return await new Following(remote, world, settings).run();
     } catch (error) {
       if (world.signal.aborted) return EXIT.done;
@@ -154,7 +161,10 @@ function cancelled(answer: ProtoMessage<"etcdserverpb.WatchResponse">): ExitErro
       EXIT.refused,
       `history before revision ${answer.compact_revision} is gone: begin with that revision, or without --rev`,
     );
-  return new ExitError(EXIT.refused, `the watch was ended: ${answer.cancel_reason === "" ? "no reason is given" : answer.cancel_reason}`);
+  return new ExitError(
+    EXIT.refused,
+    `the watch was ended: ${answer.cancel_reason === "" ? "no reason is given" : answer.cancel_reason}`,
+  );
 }
 
 async function show(event: ProtoMessage<"mvccpb.Event">, json: boolean, world: World): Promise<void> {

@@ -124,7 +124,16 @@ test("a member whose certificate is revoked is kept out by the others, until the
     flags: (name) => {
       const { files } = certificates[names.indexOf(name)]!;
       return [
-        ...["--log-format", "text", "--peer-trusted-ca-file", authority.ca, "--peer-cert-file", files.cert, "--peer-key-file", files.key],
+        ...[
+          "--log-format",
+          "text",
+          "--peer-trusted-ca-file",
+          authority.ca,
+          "--peer-cert-file",
+          files.cert,
+          "--peer-key-file",
+          files.key,
+        ],
         ...["--peer-cert-allowed-cn", names.join(","), "--peer-crl-file", crl],
       ];
     },

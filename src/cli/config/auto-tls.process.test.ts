@@ -42,13 +42,15 @@ test(
   { timeout: 120_000 },
   async (context) => {
     const servers = await Servers.start(context, "ours", 3, { tls: "members", flags: () => ["--peer-auto-tls"] });
-    for (const { stderr } of servers.programs()) assert.match(stderr, /peer-auto-tls encrypts links, but every machine that reaches/);
+    for (const { stderr } of servers.programs())
+      assert.match(stderr, /peer-auto-tls encrypts links, but every machine that reaches/);
   },
 );
 
 test("a setting that is given with auto-tls has its effect, or is refused", async () => {
   const urls = ["--listen-client-urls", "https://127.0.0.1:0", "--listen-peer-urls", "https://127.0.0.1:2380"];
-  const check = (...args: readonly string[]): ReturnType<typeof run> => run(["config", "check", "--data-dir", "memory:", ...urls, ...args]);
+  const check = (...args: readonly string[]): ReturnType<typeof run> =>
+    run(["config", "check", "--data-dir", "memory:", ...urls, ...args]);
   const both = await check("--auto-tls", "--peer-auto-tls", "--self-signed-cert-validity", "3");
   assert.equal(both.code, EXIT.done, both.stderr);
   const withAuthority = await check("--auto-tls", "--peer-auto-tls", "--peer-trusted-ca-file", "ca.pem");

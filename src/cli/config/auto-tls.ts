@@ -26,7 +26,11 @@ export function isOwnWanted(settings: SettingsReader, setting: string, file: str
   return false;
 }
 
-export function ownCertificateOf(settings: SettingsReader, use: OwnCertificate["use"], urls: readonly ListenUrl[]): OwnCertificate {
+export function ownCertificateOf(
+  settings: SettingsReader,
+  use: OwnCertificate["use"],
+  urls: readonly ListenUrl[],
+): OwnCertificate {
   const years = settings.number("self-signed-cert-validity", { min: 1, max: YEARS_MAX }) ?? 1;
   return { use, hosts: urls.flatMap(({ place }) => parseAddress(place)?.host ?? []), lifeMs: years * YEAR_MS };
 }

@@ -21,7 +21,8 @@ export function cipherList(names: readonly string[]): string {
     .filter((name) => !OF_TLS_1_3.includes(name))
     .map((name) => {
       const cipher = opensslName(name);
-      if (!known.has(cipher.toLowerCase())) throw usageError(`cipher-suites: ${JSON.stringify(name)} is not a cipher of this Node.js`);
+      if (!known.has(cipher.toLowerCase()))
+        throw usageError(`cipher-suites: ${JSON.stringify(name)} is not a cipher of this Node.js`);
       return cipher;
     });
   return [...OF_TLS_1_3, ...chosen].join(":");

@@ -37,7 +37,8 @@ export function clientListeners(settings: SettingsReader): {
       },
     },
     metrics: metrics.map(({ url }) => url),
-    ownCertificate: tls?.cert === TO_BE_MADE ? ownCertificateOf(settings, "client", [...listen, ...metrics, ...advertised]) : undefined,
+    ownCertificate:
+      tls?.cert === TO_BE_MADE ? ownCertificateOf(settings, "client", [...listen, ...metrics, ...advertised]) : undefined,
   };
 }
 
@@ -75,7 +76,8 @@ function tlsOf(settings: SettingsReader, urls: readonly ListenUrl[]): ServerTlsO
     if (cert !== undefined) settings.warn("cert-file changes nothing: no URL of listen-client-urls says https");
     return undefined;
   }
-  if (!isOwn && (cert === undefined || key === undefined)) throw usageError(`${secure.url} needs cert-file and key-file, or auto-tls`);
+  if (!isOwn && (cert === undefined || key === undefined))
+    throw usageError(`${secure.url} needs cert-file and key-file, or auto-tls`);
   const ciphers = settings.list("cipher-suites") ?? [];
   return {
     cert: cert ?? TO_BE_MADE,

@@ -19,26 +19,40 @@ async function programs(context: TestContext, records: SrvRecords): Promise<(...
   return (...args) => new Program(context, args, { cwd: directory, environment: { NODE_OPTIONS: `--require ${preloaded}` } });
 }
 
-test("three members that know only a domain form a cluster, and a member restarts without asking the DNS", SOON, async (context) => {
-  const ports = await freePorts(3);
-  const known: Record<string, readonly (readonly [string, number])[]> = {
-    "_etcd-server-blue._tcp.example.com": ports.map((port) => ["localhost", port]),
-  };
-  const run = await programs(context, known);
-  const start = (port: number): Program =>
-    run(
-      ...["serve", "--discovery-srv", "example.com", "--discovery-srv-name", "blue", "--data-dir", `data-${port}`, "--log-format", "text"],
-      ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://127.0.0.1:${port}`],
-    );
-  const isReady = /ready to serve client requests/;
-  const members = ports.map(start);
-  await Promise.all(members.map((member) => member.said(isReady)));
-  assert.match(members[0]!.stderr, /_etcd-server-blue\._tcp\.example\.com names 3 members: http:\/\/localhost:\d+, /);
-  members[0]!.child.kill("SIGKILL");
-  await members[0]!.ended;
-  delete known["_etcd-server-blue._tcp.example.com"];
-  await start(ports[0]!).said(isReady);
-});
+test(
+  "three members that know only a domain form a cluster, and a member restarts without asking the DNS",
+  SOON,
+  async (context) => {
+    const ports = await freePorts(3);
+    const known: Record<string, readonly (readonly [string, number])[]> = {
+      "_etcd-server-blue._tcp.example.com": ports.map((port) => ["localhost", port]),
+    };
+    const run = await programs(context, known);
+    const start = (port: number): Program =>
+      run(
+        ...[
+          "serve",
+          "--discovery-srv",
+          "example.com",
+          "--discovery-srv-name",
+          "blue",
+          "--data-dir",
+          `data-${port}`,
+          "--log-format",
+          "text",
+        ],
+        ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://127.0.0.1:${port}`],
+      );
+    const isReady = /ready to serve client requests/;
+    const members = ports.map(start);
+    await Promise.all(members.map((member) => member.said(isReady)));
+    assert.match(members[0]!.stderr, /_etcd-server-blue\._tcp\.example\.com names 3 members: http:\/\/localhost:\d+, /);
+    members[0]!.child.kill("SIGKILL");
+    await members[0]!.ended;
+    delete known["_etcd-server-blue._tcp.example.com"];
+    await start(ports[0]!).said(isReady);
+  },
+);
 
 test("members get the names of their hosts, and errors say what is missing in the DNS", SOON, async (context) => {
   const run = await programs(context, {
@@ -59,7 +73,11 @@ test("members get the names of their hosts, and errors say what is missing in th
   assert.match(said, /names 2 members: http:\/\/infra0\.example\.com:2380, http:\/\/infra1\.example\.com:2380/);
   assert.match(said, /this member is called infra0, after its host in the DNS, and not first/);
   for (const [args, expected, message] of [
-    [["--initial-advertise-peer-urls", "http://infra7.example.com:2380"], EXIT.usage, /does not name this member: none of http:\/\/infra0/],
+    [
+      ["--initial-advertise-peer-urls", "http://infra7.example.com:2380"],
+      EXIT.usage,
+      /does not name this member: none of http:\/\/infra0/,
+    ],
     [
       [...own, "--discovery-srv", "example.org"],
       EXIT.unavailable,

@@ -67,16 +67,27 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
       "initial-advertise-peer-urls": [urls[own]!],
     }),
     remarks: [
-      { level: "info", text: `${record} names ${names.length === 1 ? "one member" : `${names.length} members`}: ${urls.join(", ")}` },
+      {
+        level: "info",
+        text: `${record} names ${names.length === 1 ? "one member" : `${names.length} members`}: ${urls.join(", ")}`,
+      },
       ...(isRenamed
-        ? [{ level: "warn", text: `this member is called ${name}, after its host in the DNS, and not ${String(asked.value)}` } as const]
+        ? [
+            {
+              level: "warn",
+              text: `this member is called ${name}, after its host in the DNS, and not ${String(asked.value)}`,
+            } as const,
+          ]
         : []),
     ],
   };
 }
 
 function changed(config: Config, values: Readonly<Record<string, Given["value"]>>): Config {
-  return new Map([...config, ...Object.entries(values).map(([name, value]) => [name, { value, source: "discovery-srv" }] as const)]);
+  return new Map([
+    ...config,
+    ...Object.entries(values).map(([name, value]) => [name, { value, source: "discovery-srv" }] as const),
+  ]);
 }
 
 /**

@@ -72,7 +72,13 @@ test("an unknown key in a file is refused, and an unknown variable only causes a
     ["--config-file", file("yml", "client-transport-security:\n  cert-fil: x\n")],
     /unknown setting cert-fil; did you mean cert-file\?/,
   );
-  const others = { D_ENGINE_ENDPOINTS: "y", D_ENGINE_LOCK_KEY: "k", ETCDCTL_API: "3", ETCD_WATCH_KEY: "k", ETCD_UNSUPPORTED_ARCH: "arm" };
+  const others = {
+    D_ENGINE_ENDPOINTS: "y",
+    D_ENGINE_LOCK_KEY: "k",
+    ETCDCTL_API: "3",
+    ETCD_WATCH_KEY: "k",
+    ETCD_UNSUPPORTED_ARCH: "arm",
+  };
   assert.deepEqual(load([], { ...others, ETCD_NMAE: "n" }).remarks, [
     { level: "warn", text: "the environment's ETCD_NMAE is not a setting; did you mean ETCD_NAME?" },
   ]);
@@ -204,7 +210,10 @@ test("members with different names that start in one directory have different da
 test("the allowed names of certificates can be set as in etcd's files", () => {
   const tls = "cert-file: c\n  key-file: k\n  trusted-ca-file: t\n  allowed-";
   const text = `listen-client-urls: https://a:1\nlisten-peer-urls: https://a:2\nclient-transport-security:\n  ${tls}cn: [a, b]`;
-  const { serve: options, engine } = node(["--config-file", file("yml", `${text}\npeer-transport-security:\n  ${tls}hostname: [c]\n`)]);
+  const { serve: options, engine } = node([
+    "--config-file",
+    file("yml", `${text}\npeer-transport-security:\n  ${tls}hostname: [c]\n`),
+  ]);
   assert.deepEqual([options.tls?.certNames, engine.peer?.tls?.certHosts], [["a", "b"], ["c"]]);
 });
 
@@ -218,7 +227,10 @@ test("sockets in the file system are written as with etcd, and need certificates
 
 test("a setting of etcd that this server cannot follow is refused, and not ignored", () => {
   for (const [line, message] of [
-    ["discovery: https://discovery.etcd.io/x", /discovery: .* is not possible here: this program does not ask a discovery service/],
+    [
+      "discovery: https://discovery.etcd.io/x",
+      /discovery: .* is not possible here: this program does not ask a discovery service/,
+    ],
     ["wal-dir: /fast", /wal-dir: "\/fast" is not possible here/],
   ] as const)
     refused(["--config-file", file("yml", `${line}\n`)], message);
@@ -230,10 +242,16 @@ const httpOf = ({ serve: { http } }: NodeConfig): unknown => http;
  * For each setting: a value, and the place where its effect is seen. A setting without effect has
  * a reason instead.
  */
-const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (settings: NodeConfig) => unknown, expected: unknown]>> = {
+const EFFECTS: Readonly<
+  Record<string, readonly [args: readonly string[], (settings: NodeConfig) => unknown, expected: unknown]>
+> = {
   name: [["--name", "n1"], ({ engine }) => engine.name, "n1"],
   "data-dir": [["--data-dir", "/d"], ({ engine }) => engine.dataDir, "/d"],
-  "listen-client-urls": [["--listen-client-urls", "http://127.0.0.1:1"], ({ serve: { listen } }) => listen, ["http://127.0.0.1:1"]],
+  "listen-client-urls": [
+    ["--listen-client-urls", "http://127.0.0.1:1"],
+    ({ serve: { listen } }) => listen,
+    ["http://127.0.0.1:1"],
+  ],
   "listen-client-http-urls": [
     ["--listen-client-http-urls", "http://127.0.0.1:3"],
     ({ serve: { listen } }) => listen,
@@ -276,7 +294,11 @@ const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (setti
   "heartbeat-interval": [["--heartbeat-interval", "50"], ({ engine }) => engine.heartbeatMs, 50],
   "election-timeout": [["--election-timeout", "2s"], ({ engine }) => engine.electionTimeoutMs, 2_000],
   "quota-backend-bytes": [["--quota-backend-bytes", "5000000"], ({ engine }) => engine.limits?.dataBytesMax, 5_000_000],
-  "max-concurrent-streams": [["--max-concurrent-streams", "77"], ({ serve: { concurrentStreamsMax } }) => concurrentStreamsMax, 77],
+  "max-concurrent-streams": [
+    ["--max-concurrent-streams", "77"],
+    ({ serve: { concurrentStreamsMax } }) => concurrentStreamsMax,
+    77,
+  ],
   "max-request-bytes": [
     ["--max-request-bytes", "3000000"],
     ({ engine, serve: { requestBytesMax } }) => [engine.limits?.requestBytesMax, requestBytesMax],
@@ -292,7 +314,11 @@ const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (setti
   "auto-compaction-retention": [["--auto-compaction-retention", "30m"], ({ engine }) => engine.history, { ms: 1_800_000 }],
   insecure: [["--insecure", "--listen-client-urls", "http://0.0.0.0:1"], ({ remarks }) => remarks, []],
   "grpc-keepalive-interval": [["--grpc-keepalive-interval", "2h"], ({ serve: { keepaliveMs } }) => keepaliveMs, 7_200_000],
-  "grpc-keepalive-timeout": [["--grpc-keepalive-timeout", "5s"], ({ serve: { keepaliveTimeoutMs } }) => keepaliveTimeoutMs, 5_000],
+  "grpc-keepalive-timeout": [
+    ["--grpc-keepalive-timeout", "5s"],
+    ({ serve: { keepaliveTimeoutMs } }) => keepaliveTimeoutMs,
+    5_000,
+  ],
   "listen-metrics-urls": [["--listen-metrics-urls", "http://127.0.0.1:9"], ({ metrics }) => metrics, ["http://127.0.0.1:9"]],
   "watch-progress-notify-interval": [
     ["--watch-progress-notify-interval", "5s"],
@@ -302,7 +328,11 @@ const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (setti
   "front-ends": [["--front-ends", "3"], ({ serve: { frontEnds } }) => frontEnds, 3],
   "allowed-hosts": [["--allowed-hosts", "a,b"], httpOf, { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true }],
   "enable-grpc-gateway": [["--enable-grpc-gateway=false"], httpOf, { allowedHosts: [], allowedOrigins: [], gateway: false }],
-  "allowed-origins": [["--allowed-origins", "https://a"], httpOf, { allowedHosts: [], allowedOrigins: ["https://a"], gateway: true }],
+  "allowed-origins": [
+    ["--allowed-origins", "https://a"],
+    httpOf,
+    { allowedHosts: [], allowedOrigins: ["https://a"], gateway: true },
+  ],
   "log-level": [["--log-level", "warn"], ({ logLevel }) => logLevel, "warn"],
   debug: [["--debug"], ({ logLevel }) => logLevel, "debug"],
   "log-format": [["--log-format", "json"], ({ logFormat }) => logFormat, "json"],
@@ -381,8 +411,26 @@ const EFFECTS: Readonly<Record<string, readonly [args: readonly string[], (setti
       name,
       [
         [
-          ...["--listen-peer-urls", "https://10.0.0.1:2", "--peer-cert-file", "c", "--peer-key-file", "k", "--peer-trusted-ca-file", "t"],
-          ...["--peer-cert-allowed-cn", "a,b", "--peer-crl-file", "r", "--peer-client-cert-file", "cc", "--peer-client-key-file", "ck"],
+          ...[
+            "--listen-peer-urls",
+            "https://10.0.0.1:2",
+            "--peer-cert-file",
+            "c",
+            "--peer-key-file",
+            "k",
+            "--peer-trusted-ca-file",
+            "t",
+          ],
+          ...[
+            "--peer-cert-allowed-cn",
+            "a,b",
+            "--peer-crl-file",
+            "r",
+            "--peer-client-cert-file",
+            "cc",
+            "--peer-client-key-file",
+            "ck",
+          ],
         ],
         ({ engine }: NodeConfig) => engine.peer?.tls,
         { cert: "c", key: "k", ca: "t", client: { cert: "cc", key: "ck" }, certNames: ["a", "b"], crl: "r" },
@@ -407,7 +455,8 @@ for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
   } else {
     test(`${name} changes nothing, or is refused`, () => {
       const variable = environmentNames(setting)[1] ?? "";
-      for (const value of usual) assert.deepEqual(load([], { [variable]: value }).remarks, [], `${value} is what this server does anyway`);
+      for (const value of usual)
+        assert.deepEqual(load([], { [variable]: value }).remarks, [], `${value} is what this server does anyway`);
       const other = kind === "flag" ? String(!usual.includes("true")) : "5";
       if (isStrict === true) {
         refused([`--${name}=${other}`], /is not possible here/);
@@ -435,7 +484,8 @@ test("every flag of etcd 3.4 to 3.7 is known, and takes a value if it does so wi
   for (const { name, kind, versions } of ETCD_FLAGS) {
     assert.ok(options.has(name), `--${name} (${versions})`);
     const setting = settingNamed(name);
-    if (setting !== undefined) assert.ok(kinds[kind].includes(setting.kind), `--${name} is a ${kind} in etcd, and a ${setting.kind} here`);
+    if (setting !== undefined)
+      assert.ok(kinds[kind].includes(setting.kind), `--${name} is a ${kind} in etcd, and a ${setting.kind} here`);
   }
 });
 
@@ -459,7 +509,8 @@ const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
 
 test("all defaults are the same as etcd's, except for those in this list", () => {
   const { config } = load([]);
-  const parsed = (name: string, text: string): unknown => load([`--${name}=${text}`]).config.get(settingNamed(name)?.name ?? name)?.value;
+  const parsed = (name: string, text: string): unknown =>
+    load([`--${name}=${text}`]).config.get(settingNamed(name)?.name ?? name)?.value;
   const other = ETCD_FLAGS.filter(({ name, versions, otherwise }) => {
     const setting = settingNamed(name);
     if (!versions.endsWith("3.7") || setting === undefined || setting.without !== undefined) return false;
@@ -478,7 +529,10 @@ test("settings that contradict each other are refused", () => {
   refused(["--client-cert-auth"], /trusted-ca-file is needed too/);
   refused(["--client-cert-auth", "--trusted-ca-file", "t"], /no URL of listen-client-urls says https/);
   refused(["--client-cert-allowed-hostname", "a"], /client-cert-allowed-hostname is given: trusted-ca-file is needed too/);
-  refused(["--client-crl-file", "r", "--trusted-ca-file", "t"], /client-crl-file is given, and no URL of listen-client-urls says https/);
+  refused(
+    ["--client-crl-file", "r", "--trusted-ca-file", "t"],
+    /client-crl-file is given, and no URL of listen-client-urls says https/,
+  );
   refused(
     ["--peer-cert-allowed-cn", "a", "--listen-peer-urls", "http://a:1"],
     /peer-cert-allowed-cn is given: listen-peer-urls with https/,
@@ -487,7 +541,10 @@ test("settings that contradict each other are refused", () => {
     ["--peer-crl-file", "r", "--listen-peer-urls", "https://a:1", "--peer-auto-tls"],
     /peer-crl-file is given: .* and peer-cert-file/,
   );
-  refused(["--peer-cert-allowed-cn", "a", "--peer-cert-allowed-hostname", "b", "--listen-peer-urls", "https://a:1"], /only one of them/);
+  refused(
+    ["--peer-cert-allowed-cn", "a", "--peer-cert-allowed-hostname", "b", "--listen-peer-urls", "https://a:1"],
+    /only one of them/,
+  );
   refused(["--listen-peer-urls", "https://a:1", "--peer-client-cert-file", "c"], /peer-client-key-file is needed too/);
   refused(
     ["--listen-peer-urls", "https://a:1", "--peer-auto-tls", "--peer-client-cert-file", "c", "--peer-client-key-file", "k"],
@@ -525,8 +582,15 @@ test("limits beyond what this server can do are lowered, with a warning", () => 
     ["max-concurrent-streams", "4294967295", "1000000"],
     ["front-ends", "64", "32"],
   ] as const)
-    assert.equal(remarksOf(`--${name}`, asked), `warn ${name} is ${asked}, which is more than this server can do: it uses ${used}`);
-  assert.equal(node(["--quota-backend-bytes", "-1"]).engine.limits?.dataBytesMax, 4 * 2 ** 30, "a negative number means the largest quota");
+    assert.equal(
+      remarksOf(`--${name}`, asked),
+      `warn ${name} is ${asked}, which is more than this server can do: it uses ${used}`,
+    );
+  assert.equal(
+    node(["--quota-backend-bytes", "-1"]).engine.limits?.dataBytesMax,
+    4 * 2 ** 30,
+    "a negative number means the largest quota",
+  );
 });
 
 test("a listener that other machines reach without TLS is served, with a warning", () => {
@@ -534,7 +598,10 @@ test("a listener that other machines reach without TLS is served, with a warning
     remarksOf("--listen-client-urls", "http://0.0.0.0:1,http://127.0.0.1:2"),
     /^warn listen-client-urls is http:\/\/0.0.0.0:1, without TLS: every/,
   );
-  assert.match(remarksOf("--listen-peer-urls", "http://10.0.0.1:2"), /^warn listen-peer-urls is http:\/\/10.0.0.1:2, without TLS/);
+  assert.match(
+    remarksOf("--listen-peer-urls", "http://10.0.0.1:2"),
+    /^warn listen-peer-urls is http:\/\/10.0.0.1:2, without TLS/,
+  );
   assert.equal(remarksOf("--listen-client-urls", "http://localhost:1,unix:///run/d"), "");
 });
 
@@ -567,7 +634,16 @@ test("a server can listen with http and with https at the same time", () => {
 
 test("the command on etcd's release pages starts a single member that others can reach", () => {
   const url = "http://0.0.0.0:2380";
-  const args = ["--name", "s1", "--listen-peer-urls", url, "--initial-advertise-peer-urls", url, "--initial-cluster", `s1=${url}`];
+  const args = [
+    "--name",
+    "s1",
+    "--listen-peer-urls",
+    url,
+    "--initial-advertise-peer-urls",
+    url,
+    "--initial-cluster",
+    `s1=${url}`,
+  ];
   const { engine } = node([...args, "--insecure"]);
   assert.deepEqual(given(engine.peer), { listen: "0.0.0.0:2380", advertise: "127.0.0.1:2380", insecure: true, ...PEER_DEFAULTS });
   assert.deepEqual(engine.bootstrap, { s1: "127.0.0.1:2380" });

@@ -72,7 +72,8 @@ export function loadConfig(
       if (text !== "") config.set(setting.name, { value: fromText(setting, text, `--${name}`), source: "flag" });
     }
   }
-  if (!config.has("data-dir")) config.set("data-dir", { value: ownDirectory(String(config.get("name")?.value)), source: DEFAULT });
+  if (!config.has("data-dir"))
+    config.set("data-dir", { value: ownDirectory(String(config.get("name")?.value)), source: DEFAULT });
   return { config, remarks: [...unknownVariables(environment), ...idleSettings(config)] };
 }
 
@@ -90,7 +91,9 @@ function unknownVariables(environment: Readonly<Record<string, string | undefine
     const isOurs = name.startsWith("D_ENGINE_") || (name.startsWith("ETCD_") && !name.startsWith("ETCD_WATCH_"));
     if (!isOurs || OTHER_NAMES.has(name) || known.includes(name)) return [];
     const near = nearest(name, known);
-    return [{ level: "warn", text: `the environment's ${name} is not a setting${near === undefined ? "" : `; did you mean ${near}?`}` }];
+    return [
+      { level: "warn", text: `the environment's ${name} is not a setting${near === undefined ? "" : `; did you mean ${near}?`}` },
+    ];
   });
 }
 
@@ -166,7 +169,8 @@ function fromFile(setting: Setting, value: unknown, where: string): SettingValue
     return setting.kind === "list" ? value : fromText(setting, value.join(","), where);
   // Where Go expects a duration, it reads a bare number as nanoseconds.
   if (setting.kind === "duration" && typeof value === "number" && value >= 0) return value / NANOSECONDS_IN_MS;
-  if (typeof value === "number" || typeof value === "string" || typeof value === "boolean") return fromText(setting, String(value), where);
+  if (typeof value === "number" || typeof value === "string" || typeof value === "boolean")
+    return fromText(setting, String(value), where);
   throw usageError(`${where}: ${JSON.stringify(value)} makes no sense`);
 }
 
@@ -175,7 +179,8 @@ function fromText(setting: Setting, given: string, where: string): SettingValue 
   const text = Object.hasOwn(synonyms, given) ? (synonyms[given] ?? "") : given;
   if (setting.isStrict === true && !isUsual(setting, text))
     throw usageError(`${where}: ${JSON.stringify(text)} is not possible here: ${setting.without ?? ""}`);
-  if (choices?.includes(text) === false) throw usageError(`${where} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
+  if (choices?.includes(text) === false)
+    throw usageError(`${where} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
   switch (kind) {
     case "flag": {
       const value = flagValue(text);

@@ -54,7 +54,8 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
   const members = isFounded ? membersOf(list) : bootstrapOf(list, name);
   const { peer, ownCertificate: ownOfPeer } = peerOf(settings, members);
   // A member that exists looks there for others that have moved.
-  const join = isFounded && peer === undefined ? undefined : joinOf(settings, wantsData && !isFounded ? members : undefined, name);
+  const join =
+    isFounded && peer === undefined ? undefined : joinOf(settings, wantsData && !isFounded ? members : undefined, name);
   if (!isFounded && peer === undefined && members !== undefined && Object.keys(members).length > 1)
     throw usageError("initial-cluster names other members: listen-peer-urls is needed");
   const requestBytesMax = settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }) ?? 0;

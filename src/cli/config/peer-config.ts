@@ -19,7 +19,9 @@ export function peerOf(
 ): { readonly peer: PeerOptions | undefined; readonly ownCertificate: OwnCertificate | undefined } {
   const urls = settings.list("listen-peer-urls")?.map((url) => parseListenUrl(url, "listen-peer-urls"));
   if (urls === undefined || urls.length === 0) return { peer: undefined, ownCertificate: undefined };
-  const advertised = (settings.list("initial-advertise-peer-urls") ?? []).map((url) => parseListenUrl(url, "initial-advertise-peer-urls"));
+  const advertised = (settings.list("initial-advertise-peer-urls") ?? []).map((url) =>
+    parseListenUrl(url, "initial-advertise-peer-urls"),
+  );
   const cert = settings.text("peer-cert-file");
   const key = settings.text("peer-key-file");
   const ca = settings.text("peer-trusted-ca-file");
@@ -28,7 +30,8 @@ export function peerOf(
   const rules = rulesOf(settings);
   const [rule] = Object.entries(rules).find(([, value]) => value !== undefined) ?? [];
   const isSecure = urls.some((url) => url.isSecure);
-  if (isSecure && !urls.every((url) => url.isSecure)) throw usageError("listen-peer-urls: use https for all of them, or for none");
+  if (isSecure && !urls.every((url) => url.isSecure))
+    throw usageError("listen-peer-urls: use https for all of them, or for none");
   const isOwn = isSecure && isOwnWanted(settings, "peer-auto-tls", "peer-cert-file");
   const joinKey = joinKeysOf(settings);
   checkOneOf("join-key-file", joinKey, "peer-cert-file", cert);
@@ -38,7 +41,9 @@ export function peerOf(
   if (rule !== undefined && (!isSecure || cert === undefined))
     throw usageError(`${SETTING_OF_RULE[rule]} is given: listen-peer-urls with https is needed too, and peer-cert-file`);
   if (isOwn && ca !== undefined)
-    throw usageError("peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file");
+    throw usageError(
+      "peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file",
+    );
   if (isOwn && !settings.flag("insecure"))
     settings.warn(
       "peer-auto-tls encrypts links, but every machine that reaches listen-peer-urls can rewrite all data. `d-engine certs` makes certificates that keep others out",
@@ -93,7 +98,9 @@ function clientOf(settings: SettingsReader, own: string | undefined): NonNullabl
   checkPair("peer-client-cert-file", cert, "peer-client-key-file", key);
   if (cert === undefined || key === undefined) return undefined;
   if (own === undefined)
-    throw usageError("peer-client-cert-file is given: peer-cert-file is needed too, which this member shows to those that connect to it");
+    throw usageError(
+      "peer-client-cert-file is given: peer-cert-file is needed too, which this member shows to those that connect to it",
+    );
   const ca = settings.text("peer-trusted-ca-file");
   const isLimited = (settings.list("peer-cert-allowed-cn") ?? settings.list("peer-cert-allowed-hostname")) !== undefined;
   if (ca !== undefined && ca === settings.text("trusted-ca-file") && !isLimited)
@@ -154,7 +161,8 @@ export function membersOf(list: string | undefined): MemberAddressList | undefin
  */
 export function bootstrapOf(list: string | undefined, name: string): MemberAddressList | undefined {
   const members = membersOf(list);
-  if (members !== undefined && !Object.hasOwn(members, name)) throw usageError(`initial-cluster does not name this member, ${name}`);
+  if (members !== undefined && !Object.hasOwn(members, name))
+    throw usageError(`initial-cluster does not name this member, ${name}`);
   return members;
 }
 
@@ -162,7 +170,11 @@ export function bootstrapOf(list: string | undefined, name: string): MemberAddre
  * Returns the addresses of the members whose cluster this node joins, or undefined if it joins
  * none. `existing` are the members of a cluster that exists.
  */
-export function joinOf(settings: SettingsReader, existing: MemberAddressList | undefined, name: string): readonly string[] | undefined {
+export function joinOf(
+  settings: SettingsReader,
+  existing: MemberAddressList | undefined,
+  name: string,
+): readonly string[] | undefined {
   const urls = settings.list("join");
   if (urls !== undefined) return urls.map((url) => addressesOf([parseListenUrl(url, "join")]));
   const others = Object.entries(existing ?? {}).flatMap(([other, address]) => (other === name ? [] : [address]));

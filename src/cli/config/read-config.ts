@@ -100,13 +100,17 @@ function isEtcds(directory: string): boolean {
  * Warns if initial-cluster names other members than those with which this member was founded. The
  * data decide, as with etcd. Returns undefined if both are the same.
  */
-function otherMembers(founded: Readonly<Record<string, string>> | undefined, { engine, members }: NodeConfig): Remark | undefined {
+function otherMembers(
+  founded: Readonly<Record<string, string>> | undefined,
+  { engine, members }: NodeConfig,
+): Remark | undefined {
   if (members === undefined) return undefined;
   const own = founded ?? { [engine.name ?? ""]: "" };
   const names = Object.keys(members);
   // A member that was founded alone had no address for others.
   const isSame =
-    names.length === Object.keys(own).length && names.every((name) => (founded === undefined ? name in own : members[name] === own[name]));
+    names.length === Object.keys(own).length &&
+    names.every((name) => (founded === undefined ? name in own : members[name] === own[name]));
   if (isSame) return undefined;
   const foundedWith = founded === undefined ? "this member alone" : listOf(founded);
   return {

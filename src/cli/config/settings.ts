@@ -208,7 +208,12 @@ const ACTING: readonly Setting[] = [
   },
   { name: "cert-file", kind: "text", value: "FILE", help: "Shows this certificate to clients" },
   { name: "key-file", kind: "text", value: "FILE", help: "The key of cert-file" },
-  { name: "trusted-ca-file", kind: "text", value: "FILE", help: "Accepts only clients that have a certificate of this authority" },
+  {
+    name: "trusted-ca-file",
+    kind: "text",
+    value: "FILE",
+    help: "Accepts only clients that have a certificate of this authority",
+  },
   { name: "auto-tls", kind: "flag", help: "Makes a self-signed certificate if there is no cert-file, and keeps it in data-dir" },
   {
     name: "client-cert-auth",
@@ -261,7 +266,12 @@ const ACTING: readonly Setting[] = [
   },
   { name: "peer-cert-file", kind: "text", value: "FILE", help: "Shows this certificate to other members" },
   { name: "peer-key-file", kind: "text", value: "FILE", help: "The key of peer-cert-file" },
-  { name: "peer-trusted-ca-file", kind: "text", value: "FILE", help: "Accepts only members that have a certificate of this authority" },
+  {
+    name: "peer-trusted-ca-file",
+    kind: "text",
+    value: "FILE",
+    help: "Accepts only members that have a certificate of this authority",
+  },
   {
     name: "peer-client-cert-file",
     kind: "text",
@@ -399,7 +409,13 @@ const ACTING: readonly Setting[] = [
  * that describe what this server does anyway.
  */
 function idle(without: string, kind: SettingKind, names: Readonly<Record<string, readonly string[]>>): readonly Setting[] {
-  return Object.entries(names).map(([name, usual]) => ({ name, kind, help: "", without, ...(usual.length === 0 ? {} : { usual }) }));
+  return Object.entries(names).map(([name, usual]) => ({
+    name,
+    kind,
+    help: "",
+    without,
+    ...(usual.length === 0 ? {} : { usual }),
+  }));
 }
 
 /** Makes settings of etcd that are refused here, unless they have one of these values. */
@@ -492,7 +508,9 @@ const IDLE: readonly Setting[] = [
     logger: ["zap", "capnslog"],
     "log-package-levels": NONE,
   }),
-  ...idle("it is for enable-log-rotation, and this program does not rotate its log files", "text", { "log-rotation-config-json": NONE }),
+  ...idle("it is for enable-log-rotation, and this program does not rotate its log files", "text", {
+    "log-rotation-config-json": NONE,
+  }),
   ...idle("the metrics are always the same", "text", { metrics: ["basic"] }),
   ...idle("there is no profiler here; node --inspect has one", "flag", { "enable-pprof": OFF }),
   ...idle("there are no traces", "flag", { "enable-distributed-tracing": OFF, "experimental-enable-distributed-tracing": OFF }),

@@ -83,7 +83,9 @@ export async function openMetricsListeners(
     for (const listener of secure) listener.setSecureContext(renewed);
   });
   const create = (isSecure: boolean): HttpServer => {
-    const server = isSecure ? createHttpsServer({ ...LIMITS, ...tls, allowHalfOpen: true }, onRequest) : createServer(LIMITS, onRequest);
+    const server = isSecure
+      ? createHttpsServer({ ...LIMITS, ...tls, allowHalfOpen: true }, onRequest)
+      : createServer(LIMITS, onRequest);
     if (server instanceof HttpsServer) {
       secure.push(server);
       handshakes.push(new Handshakes(server));

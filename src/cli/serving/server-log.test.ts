@@ -58,7 +58,10 @@ test("a log goes on in a new file after the old one was moved away, and a file t
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-log-"));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const file = path.join(directory, "log");
-  const world = { isTerminal: { stderr: false }, say: () => assert.fail("the log must only be written to its file") } as unknown as World;
+  const world = {
+    isTerminal: { stderr: false },
+    say: () => assert.fail("the log must only be written to its file"),
+  } as unknown as World;
   const log = createServerLog(world, { logLevel: "info", logFormat: "text", logOutputs: [file] });
   log.write("info", "one");
   renameSync(file, `${file}.1`);
@@ -72,5 +75,8 @@ test("a log goes on in a new file after the old one was moved away, and a file t
   log.write("info", "four");
   assert.match(readFileSync(file, "utf8"), /^\d\S+ info {2}four\n$/);
   const nowhere = path.join(directory, "none", "log");
-  assert.throws(() => createServerLog(world, { logLevel: "info", logFormat: "text", logOutputs: [nowhere] }), /log-outputs: ENOENT/);
+  assert.throws(
+    () => createServerLog(world, { logLevel: "info", logFormat: "text", logOutputs: [nowhere] }),
+    /log-outputs: ENOENT/,
+  );
 });

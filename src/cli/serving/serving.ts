@@ -64,7 +64,11 @@ const DIRECTORY_POLL_MS = 100;
  * signal comes. Returns whether it has waited. Rejects with IN_USE if the directory is still not
  * free.
  */
-async function awaitDirectory({ dataDir, waitForDirMs = 0 }: NodeConfig["engine"], log: ServerLog, signal: AbortSignal): Promise<boolean> {
+async function awaitDirectory(
+  { dataDir, waitForDirMs = 0 }: NodeConfig["engine"],
+  log: ServerLog,
+  signal: AbortSignal,
+): Promise<boolean> {
   if (waitForDirMs === 0) return false;
   const directory = path.resolve(String(dataDir));
   const until = performance.now() + waitForDirMs;
@@ -120,7 +124,9 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
     },
   });
   const renewing = setInterval(() => {
-    withOwnCertificates(settings, true).catch((error: unknown) => log.write("error", "no certificate was made", { reason: String(error) }));
+    withOwnCertificates(settings, true).catch((error: unknown) =>
+      log.write("error", "no certificate was made", { reason: String(error) }),
+    );
   }, DAY_MS);
   let server: Server | undefined;
   let metrics: MetricsListeners | undefined;

@@ -38,5 +38,7 @@ export function inSettings(text: string): string {
  */
 export function startError(error: unknown): unknown {
   if (!EngineError.is(error)) return error;
-  return new ExitError(error.mayHaveApplied ? EXIT.refused : exitOf(error, false).code, inSettings(error.message), { cause: error });
+  return new ExitError(error.mayHaveApplied ? EXIT.refused : exitOf(error, false).code, inSettings(error.message), {
+    cause: error,
+  });
 }

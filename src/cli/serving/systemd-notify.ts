@@ -20,7 +20,8 @@ export function notifyReady({ environment }: World, log: ServerLog): void {
   const { PATH = "" } = environment;
   execFile("systemd-notify", ["--ready"], { env: { PATH, NOTIFY_SOCKET: socket }, timeout: TIMEOUT_MS }, (error) => {
     if (error !== null) {
-      const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "there is no program systemd-notify" : error.message.trim();
+      const reason =
+        (error as NodeJS.ErrnoException).code === "ENOENT" ? "there is no program systemd-notify" : error.message.trim();
       log.write("error", "systemd waits for the message that this server is ready, but it could not be sent", { reason });
     } else if (process.getuid?.() === 0) log.write("info", "systemd was told that this server is ready");
     else

@@ -1,7 +1,15 @@
 /** Makes lists of revoked certificates, as certificate authorities publish them. */
 import { sign, X509Certificate } from "node:crypto";
 import { AsnConvert } from "@peculiar/asn1-schema";
-import { AlgorithmIdentifier, Certificate, CertificateList, RevokedCertificate, TBSCertList, Time, Version } from "@peculiar/asn1-x509";
+import {
+  AlgorithmIdentifier,
+  Certificate,
+  CertificateList,
+  RevokedCertificate,
+  TBSCertList,
+  Time,
+  Version,
+} from "@peculiar/asn1-x509";
 import type { KeyPair } from "../certificates/x509.ts";
 
 const ECDSA_WITH_SHA256 = "1.2.840.10045.4.3.2";

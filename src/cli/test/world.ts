@@ -32,7 +32,9 @@ export async function run(args: readonly string[], options: RunOptions = {}): Pr
   const world: World = {
     environment: options.environment ?? {},
     stdin:
-      options.stdin instanceof Readable ? options.stdin : Readable.from(options.stdin === undefined ? [] : [Buffer.from(options.stdin)]),
+      options.stdin instanceof Readable
+        ? options.stdin
+        : Readable.from(options.stdin === undefined ? [] : [Buffer.from(options.stdin)]),
     isTerminal: { stdin: options.isAtTerminal === true, stdout: false, stderr: false },
     signal: options.signal ?? new AbortController().signal,
     onHangup() {},

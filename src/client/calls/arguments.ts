@@ -132,7 +132,8 @@ export function toInterval(range: KeyRange): KeyInterval {
     return { start, end: prefixEnd(start) };
   }
   if (given.start === undefined) throw invalidArgument("start", "it is undefined; everything is { all: true }");
-  if (has("end") && given.end === undefined) throw invalidArgument("end", "it is undefined; leave it out for a range to the last key");
+  if (has("end") && given.end === undefined)
+    throw invalidArgument("end", "it is undefined; leave it out for a range to the last key");
   const start = new Uint8Array(toBytes(given.start, "start"));
   return { start, end: given.end === undefined ? undefined : new Uint8Array(toBytes(given.end, "end")) };
 }

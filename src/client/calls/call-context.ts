@@ -95,7 +95,11 @@ export class EngineContext {
    * Packs one command into the batch of the tick, and resolves with what `read` makes of its
    * result. By default that is nothing. `read` may throw the error with which the call rejects.
    */
-  command<T>(call: CommandCall, add: (batch: CommandBatch) => void, read: (result: ResultReader) => T = () => undefined as T): Promise<T> {
+  command<T>(
+    call: CommandCall,
+    add: (batch: CommandBatch) => void,
+    read: (result: ResultReader) => T = () => undefined as T,
+  ): Promise<T> {
     const { signal, timeoutMs, isUrgent, explain } = call;
     return this.abortable<T>(signal, true, (resolve, reject) => {
       try {

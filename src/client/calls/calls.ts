@@ -240,7 +240,15 @@ export class Calls {
   }
 
   lease(lease: string, keys: boolean, timeoutMs: number): Asked<"lease"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "lease", call, lease, keys, consistency: "linearizable", minRevision: 0, timeoutMs }));
+    return this.ask(timeoutMs, (call) => ({
+      kind: "lease",
+      call,
+      lease,
+      keys,
+      consistency: "linearizable",
+      minRevision: 0,
+      timeoutMs,
+    }));
   }
 
   /** If `to` is undefined, the voter that has most of the log takes over. */

@@ -5,7 +5,12 @@
 import { BATCH_BYTES_MAX, copyOf, type Calls } from "./calls.ts";
 import { EngineError } from "../../errors.ts";
 import type { Consistency, FromNode } from "../../node/context/boundary.ts";
-import { OPAQUE_ANSWERS_BYTES_MAX, OPAQUE_COMMANDS_MAX, OpaqueAnswers, OpaqueBatch } from "../../node/user-machine/opaque-commands.ts";
+import {
+  OPAQUE_ANSWERS_BYTES_MAX,
+  OPAQUE_COMMANDS_MAX,
+  OpaqueAnswers,
+  OpaqueBatch,
+} from "../../node/user-machine/opaque-commands.ts";
 import type { Bytes } from "../kv.ts";
 
 /** The promise of one call. */
@@ -105,7 +110,9 @@ function settle(message: FromNode, waiters: readonly OpaqueWaiter[]): void {
 }
 
 function lost(): EngineError {
-  return new EngineError("INTERNAL", "a command of a batch has no answer", { invariant: "every command of a batch has an answer" });
+  return new EngineError("INTERNAL", "a command of a batch has no answer", {
+    invariant: "every command of a batch has an answer",
+  });
 }
 
 function refused(text: Uint8Array): EngineError {

@@ -7,7 +7,11 @@ import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts"
  * then gets a failure for each call whose message still cannot be copied, as if the node had
  * refused it.
  */
-export function postOrFail(port: Pick<NodePort, "post">, messages: readonly ToNode[], receive: (failure: FromNode) => void): void {
+export function postOrFail(
+  port: Pick<NodePort, "post">,
+  messages: readonly ToNode[],
+  receive: (failure: FromNode) => void,
+): void {
   try {
     port.post(messages);
   } catch (error) {

@@ -6,7 +6,8 @@ import type { RangeOptions } from "../kv.ts";
 
 /** Throws INVALID_ARGUMENT. The caller has checked `revision` already. */
 export function rangeRequest(interval: KeyInterval, options: RangeOptions, countOnly: boolean): RangeRequest {
-  const { limit, order, sortBy, keysOnly, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = options;
+  const { limit, order, sortBy, keysOnly, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } =
+    options;
   checkNumber(limit, "limit", { min: 0 });
   checkFlag(keysOnly, "keysOnly");
   checkChoice(order, "order", ["ascending", "descending"]);

@@ -19,11 +19,15 @@ export function answerTooLong(what: string, max: number): EngineError {
 
 /** Returns the error of reads whose answers exceed together what one answer may hold. */
 export function tooMuch(): EngineError {
-  return new EngineError("OVERLOADED", "the answers of this batch exceed what one may hold: read fewer or smaller values at a time", {
-    limit: "answerBytes",
-    max: ANSWER_BYTES_MAX,
-    retryAfterMs: 0,
-  });
+  return new EngineError(
+    "OVERLOADED",
+    "the answers of this batch exceed what one may hold: read fewer or smaller values at a time",
+    {
+      limit: "answerBytes",
+      max: ANSWER_BYTES_MAX,
+      retryAfterMs: 0,
+    },
+  );
 }
 
 /**
@@ -58,11 +62,15 @@ export function refusalError(refusal: Refusal): EngineError {
         max,
       });
     case "keptBytes":
-      return new EngineError("OVERLOADED", `writes of one moment keep values of more than ${max} bytes together: write fewer at a time`, {
-        limit: "keptBytes",
-        max,
-        retryAfterMs: 100,
-      });
+      return new EngineError(
+        "OVERLOADED",
+        `writes of one moment keep values of more than ${max} bytes together: write fewer at a time`,
+        {
+          limit: "keptBytes",
+          max,
+          retryAfterMs: 100,
+        },
+      );
     case "keyNotFound":
       return new EngineError("NOT_FOUND", "there is no such key: nothing can be kept of it", { what: "key", id: "" });
     case "notCounter":
@@ -70,9 +78,15 @@ export function refusalError(refusal: Refusal): EngineError {
     case "counterRange":
       return invalidValue("", [{ message: `a counter stays between ${Number.MIN_SAFE_INTEGER} and ${Number.MAX_SAFE_INTEGER}` }]);
     case "txnOps":
-      return invalidArgument("txn", `a transaction has at most ${max} comparisons, and as many operations in a branch (limits.txnOpsMax)`);
+      return invalidArgument(
+        "txn",
+        `a transaction has at most ${max} comparisons, and as many operations in a branch (limits.txnOpsMax)`,
+      );
     case "txnKeys":
-      return invalidArgument("txn", `a transaction that writes looks at no more than about ${max} keys: read such ranges outside of it`);
+      return invalidArgument(
+        "txn",
+        `a transaction that writes looks at no more than about ${max} keys: read such ranges outside of it`,
+      );
     case "txnDepth":
       return invalidArgument("txn", `transactions are nested at most ${max} deep`);
     case "duplicateKey":
@@ -86,7 +100,9 @@ export function refusalError(refusal: Refusal): EngineError {
     case "compacted":
       return compacted(max);
     case "future":
-      return new EngineError("FUTURE_REVISION", `the revision has not been reached: the data is at ${max}`, { currentRevision: max });
+      return new EngineError("FUTURE_REVISION", `the revision has not been reached: the data is at ${max}`, {
+        currentRevision: max,
+      });
     case "sessionGone":
     case "sessionWindow":
     case "answerNotKept":

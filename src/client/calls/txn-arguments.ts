@@ -76,14 +76,17 @@ function toOps(given: unknown, argument: string, depth: number): readonly TxnCom
  * Returns a copy of the key, because the original bytes are overwritten when the next key is read.
  */
 function toOwnKey(key: unknown): Uint8Array {
-  if (typeof key === "string" && key.length > KEY_BYTES_MAX) throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
+  if (typeof key === "string" && key.length > KEY_BYTES_MAX)
+    throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
   const bytes = toBytes(key as Key, "key");
-  if (bytes.byteLength === 0 || bytes.byteLength > KEY_BYTES_MAX) throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
+  if (bytes.byteLength === 0 || bytes.byteLength > KEY_BYTES_MAX)
+    throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
   return bytes;
 }
 
 function addCompare(given: unknown, into: TxnCompare[]): void {
-  if (typeof given !== "object" || given === null) throw invalidArgument("compare", `it must be an object, not ${describeValue(given)}`);
+  if (typeof given !== "object" || given === null)
+    throw invalidArgument("compare", `it must be an object, not ${describeValue(given)}`);
   const compare = given as Record<string, unknown>;
   const ofKey = Object.hasOwn(compare, "key");
   if (ofKey === Object.hasOwn(compare, "range")) throw invalidArgument("compare", "either key or range says what is compared");
@@ -102,15 +105,18 @@ function addCompare(given: unknown, into: TxnCompare[]): void {
 }
 
 function existence(where: Uint8Array | KeyInterval, wanted: unknown): TxnCompare {
-  if (typeof wanted !== "boolean") throw invalidArgument("compare.exists", `it must be true or false, not ${describeValue(wanted)}`);
+  if (typeof wanted !== "boolean")
+    throw invalidArgument("compare.exists", `it must be true or false, not ${describeValue(wanted)}`);
   return { where, target: "version", result: wanted ? "greater" : "equal", number: 0, value: NOTHING, lease: undefined };
 }
 
 function comparison(where: Uint8Array | KeyInterval, target: CompareTarget, wanted: unknown): TxnCompare {
   const { result, operand } = matchOf(target, wanted);
-  if (target === "value") return { where, target, result, number: 0, value: toBytes(operand as Value, "compare.value"), lease: undefined };
+  if (target === "value")
+    return { where, target, result, number: 0, value: toBytes(operand as Value, "compare.value"), lease: undefined };
   if (target === "lease") return { where, target, result, number: 0, value: NOTHING, lease: comparedLease(operand) };
-  if (!Number.isSafeInteger(operand)) throw invalidArgument(`compare.${target}`, `it must be an integer, not ${describeValue(operand)}`);
+  if (!Number.isSafeInteger(operand))
+    throw invalidArgument(`compare.${target}`, `it must be an integer, not ${describeValue(operand)}`);
   return { where, target, result, number: operand as number, value: NOTHING, lease: undefined };
 }
 
@@ -118,7 +124,8 @@ function matchOf(target: CompareTarget, wanted: unknown): { readonly result: Com
   if (typeof wanted !== "object" || wanted === null || types.isUint8Array(wanted)) return { result: "equal", operand: wanted };
   const names = Object.keys(wanted);
   const result = names.length === 1 ? MATCHES[names[0]!] : undefined;
-  if (result === undefined) throw invalidArgument(`compare.${target}`, "it must be a value, { not }, { lessThan } or { greaterThan }");
+  if (result === undefined)
+    throw invalidArgument(`compare.${target}`, "it must be a value, { not }, { lessThan } or { greaterThan }");
   return { result, operand: (wanted as Record<string, unknown>)[names[0]!] };
 }
 
@@ -135,7 +142,8 @@ function comparedLease(operand: unknown): string | undefined {
 }
 
 function toOp(given: unknown, depth: number): TxnCommandOp {
-  if (typeof given !== "object" || given === null) throw invalidArgument("op", `it must be an object, not ${describeValue(given)}`);
+  if (typeof given !== "object" || given === null)
+    throw invalidArgument("op", `it must be an object, not ${describeValue(given)}`);
   const op = given as Record<string, unknown>;
   let kind: string | undefined;
   for (const one of KINDS) {

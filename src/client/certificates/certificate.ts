@@ -96,7 +96,8 @@ export function checkCertificate(texts: CertificateTexts, source: CertificateSou
   } catch (cause) {
     throw invalidArgument(option, messageOf(cause));
   }
-  const revoked = texts.crl === undefined ? new Set<string>() : revokedSerials(texts.crl, texts.ca ?? texts.cert, `${option}.crl`);
+  const revoked =
+    texts.crl === undefined ? new Set<string>() : revokedSerials(texts.crl, texts.ca ?? texts.cert, `${option}.crl`);
   const chain = chainOf(leaf!, [...rest, ...authorities]);
   const root = chain.at(-1)!;
   const isKnown = authorities.some(({ fingerprint256 }) => fingerprint256 === root.fingerprint256) && isSelfSigned(root);
@@ -118,7 +119,11 @@ export function checkCertificate(texts: CertificateTexts, source: CertificateSou
 
 /** Returns the reasons why others refuse the certificate at this time. */
 export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, wallMs: number): readonly string[] {
-  return [...refusals, ...(wallMs < beginsAtMs ? ["it is not valid yet"] : []), ...(wallMs >= expiresAtMs ? ["it has expired"] : [])];
+  return [
+    ...refusals,
+    ...(wallMs < beginsAtMs ? ["it is not valid yet"] : []),
+    ...(wallMs >= expiresAtMs ? ["it has expired"] : []),
+  ];
 }
 
 /** Says whether a text is PEM, and not a path. */

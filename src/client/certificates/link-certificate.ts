@@ -89,7 +89,10 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
   checkCertNames(certNames, "peer.tls.certNames");
   checkCertNames(certHosts, "peer.tls.certHosts");
   if (!rejectUnauthorized && (crl ?? certNames ?? certHosts) !== undefined)
-    throw invalidArgument("peer.tls.rejectUnauthorized", "false lets everybody in: crl, certNames and certHosts would change nothing");
+    throw invalidArgument(
+      "peer.tls.rejectUnauthorized",
+      "false lets everybody in: crl, certNames and certHosts would change nothing",
+    );
   const source: CertificateSource = {
     option: "peer.tls",
     cert,
@@ -111,7 +114,10 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
   };
 }
 
-function readClient(client: NonNullable<TlsOptions["client"]>, { ca, isOfOwnAuthority }: CertificateSource): LinkCertificate["client"] {
+function readClient(
+  client: NonNullable<TlsOptions["client"]>,
+  { ca, isOfOwnAuthority }: CertificateSource,
+): LinkCertificate["client"] {
   checkOptions(client, KNOWN_OF_CLIENT, "peer.tls.client");
   const { cert, key } = client;
   // This certificate is only for connecting to others, so it may name any host.

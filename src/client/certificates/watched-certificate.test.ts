@@ -43,7 +43,12 @@ class Files {
     };
     this.write({ ...first, ca });
     const onRenewed = (certificate: Certificate): void => void this.renewed.push(certificate);
-    this.watched = new WatchedCertificate({ use: "members", source: this.source, current: readCertificate(this.source), onRenewed });
+    this.watched = new WatchedCertificate({
+      use: "members",
+      source: this.source,
+      current: readCertificate(this.source),
+      onRenewed,
+    });
   }
 
   write(texts: { readonly cert?: string; readonly key?: string; readonly ca?: string }): void {
@@ -87,7 +92,10 @@ test("while new certificate files are broken or incomplete, the old certificate 
     [{ cert: next.cert }, /peer\.tls\.key: it does not belong to the certificate/],
     [{ ...next, cert: next.cert.slice(0, 300) }, /peer\.tls\.cert: a certificate in it is cut off/],
     [{ ...next, cert: "" }, /peer\.tls\.cert: there is no certificate in it/],
-    [{ ...next, cert: next.cert.replace(/\n.{20}/, "\nAAAAAAAAAAAAAAAAAAAA") }, /peer\.tls\.cert: certificate 1 in it cannot be read/],
+    [
+      { ...next, cert: next.cert.replace(/\n.{20}/, "\nAAAAAAAAAAAAAAAAAAAA") },
+      /peer\.tls\.cert: certificate 1 in it cannot be read/,
+    ],
     [{ ...next, key: next.key.slice(0, 100) }, /peer\.tls\.key: it cannot be read/],
     [{ ...next, ca: ca.cert + ca.cert.slice(0, 200) }, /peer\.tls\.ca: a certificate in it is cut off/],
   ];
@@ -167,7 +175,8 @@ test("new certificate files are used if a link to their directory is replaced, a
   const ca = authority("ca");
   const put = (version: string, { cert, key }: KeyPair): void => {
     mkdirSync(path.join(directory, version));
-    for (const [name, text] of Object.entries({ cert, key, ca: ca.cert })) writeFileSync(path.join(directory, version, name), text);
+    for (const [name, text] of Object.entries({ cert, key, ca: ca.cert }))
+      writeFileSync(path.join(directory, version, name), text);
     symlinkSync(version, path.join(directory, "next"));
     renameSync(path.join(directory, "next"), path.join(directory, "data"));
   };

@@ -33,7 +33,8 @@ export class LocalMaintenance implements Maintenance {
     const asked = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal));
     const { inspection } = await this.#context.cancellable(signal, asked.call, asked.reply);
     const { clusterId, memberId, role, leader, durable, linkProblems } = this.#status.node;
-    const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex, isFull } = inspection;
+    const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex, isFull } =
+      inspection;
     return {
       version: VERSION,
       clusterId,
@@ -103,6 +104,7 @@ function warningsOf({ state, members: { members } }: NodeStatus, laggingLearners
   const [voter, second] = members.filter(({ role }) => role === "voter");
   if (voter !== undefined && second === undefined && members.length > 1)
     warnings.push(`only one disk counts, because only ${voter.name} votes. Three voters can lose one`);
-  if (state.kind === "starting") warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
+  if (state.kind === "starting")
+    warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
   return warnings;
 }

@@ -20,7 +20,14 @@ let directories = 0;
 async function open(context: TestContext, port: number, options: Partial<EngineOptions> = {}): Promise<Engine> {
   const dataDir = path.join(root, String(++directories));
   const peer = { listen: `127.0.0.1:${port}` };
-  const engine = await Engine.open({ dataDir, name: `n${directories}`, peer, electionTimeoutMs: 500, heartbeatMs: 50, ...options });
+  const engine = await Engine.open({
+    dataDir,
+    name: `n${directories}`,
+    peer,
+    electionTimeoutMs: 500,
+    heartbeatMs: 50,
+    ...options,
+  });
   context.after(() => engine.close());
   return engine;
 }
@@ -285,7 +292,10 @@ test("a member that was added is the first node that joins from its address, and
   await first.waitReady();
   const peerAddress = `127.0.0.1:${p2},127.0.0.1:${p3}`;
   const added = await first.cluster.add({ peerAddress });
-  assert.deepEqual({ ...added, id: "" }, { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true });
+  assert.deepEqual(
+    { ...added, id: "" },
+    { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true },
+  );
   assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call can be repeated");
   const taken = { code: "REFUSED", details: { reason: `there is a member ${added.id} at ${peerAddress}` } };
   await assert.rejects(first.cluster.add({ peerAddress, role: "learner" }), taken);
@@ -325,7 +335,9 @@ test("a member that moves tells the others, and an operator can change an addres
   await Promise.all([b.close(), c.close()]);
   const [b2, c2] = await Promise.all([openOne(1, ports[3]), openOne(2, ports[4])]);
   await Promise.all([b2, c2].map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
-  await until(async () => (await addressOf("b")) === `127.0.0.1:${ports[3]}` && (await addressOf("c")) === `127.0.0.1:${ports[4]}`);
+  await until(
+    async () => (await addressOf("b")) === `127.0.0.1:${ports[3]}` && (await addressOf("c")) === `127.0.0.1:${ports[4]}`,
+  );
 
   await assert.rejects(a.cluster.updateAddress(b.memberId, `127.0.0.1:${ports[4]},127.0.0.1:1`), {
     code: "REFUSED",
@@ -342,7 +354,11 @@ test("a member that moves tells the others, and an operator can change an addres
   await b2.close();
   const b3 = await openOne(1, ports[3]);
   await b3.waitReady({ timeoutMs: 20_000 });
-  assert.equal((await b3.members()).members.find(({ name }) => name === "b")?.peerAddress, next, "it has told this address before");
+  assert.equal(
+    (await b3.members()).members.find(({ name }) => name === "b")?.peerAddress,
+    next,
+    "it has told this address before",
+  );
 });
 
 test("members that have all moved at once find each other if they are told one new address", async (context) => {
@@ -372,7 +388,9 @@ test("members that take over the addresses of each other are found again", async
   const bootstrap = Object.fromEntries(names.map((name, at) => [name, addressOf(at)]));
   const openAll = (places: readonly number[], options: Partial<EngineOptions>): Promise<Engine[]> =>
     Promise.all(
-      names.map((name, at) => open(context, ports[places[at]!]!, { name, dataDir: path.join(root, `swapped-${name}`), ...options })),
+      names.map((name, at) =>
+        open(context, ports[places[at]!]!, { name, dataDir: path.join(root, `swapped-${name}`), ...options }),
+      ),
     );
   const before = await openAll([0, 1, 2], { bootstrap });
   await Promise.all(before.map((engine) => engine.waitReady()));

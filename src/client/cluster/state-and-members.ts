@@ -55,7 +55,8 @@ export class EngineStatus {
     if (status.ready !== before.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
     // A leader that hands over begins an election, and the term rises at once. If a leader is
     // lost, the term stays at first.
-    const isLost = status.state.kind === "noQuorum" && status.leader === undefined && status.term === before.term && this.#hadLeader;
+    const isLost =
+      status.state.kind === "noQuorum" && status.leader === undefined && status.term === before.term && this.#hadLeader;
     this.#hadLeader ||= status.leader !== undefined;
     let failure: EngineError | undefined;
     if ((!closing || status.state.kind === "closed") && before.state.kind !== status.state.kind) {
@@ -88,7 +89,8 @@ export class EngineStatus {
     if (before.members.index !== status.members.index) {
       this.members.set(membersOf(status.members));
       const members = rolesOf(status.members);
-      if (before.members.index > 0 && members !== rolesOf(before.members)) this.log("info", "the members have changed", { members });
+      if (before.members.index > 0 && members !== rolesOf(before.members))
+        this.log("info", "the members have changed", { members });
       const leader = leaderOf(status);
       // The leader is the same, but its addresses have changed.
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
@@ -154,7 +156,8 @@ export class EngineStatus {
             { reason: "failed" },
             { cause: state.error },
           );
-        if (state.kind === "removed") throw new EngineError("UNAVAILABLE", "this node was removed from the cluster", { reason: "removed" });
+        if (state.kind === "removed")
+          throw new EngineError("UNAVAILABLE", "this node was removed from the cluster", { reason: "removed" });
         if (state.kind === "closed") break;
       }
       if (options.signal?.aborted === true) throw aborted(options.signal, false);

@@ -132,7 +132,8 @@ test("after a restore, each lease has its whole time to live again, and expires 
   const watch = engine.watch("gone", { fromRevision: 2 });
   const causes: unknown[] = [];
   for await (const batch of watch) {
-    if (batch.kind === "events") causes.push(...batch.events.map((event) => (event.kind === "delete" ? event.cause : event.kind)));
+    if (batch.kind === "events")
+      causes.push(...batch.events.map((event) => (event.kind === "delete" ? event.cause : event.kind)));
     if (causes.length === 2) break;
   }
   assert.deepEqual(causes, ["put", "expiry"]);
@@ -235,30 +236,36 @@ test("a backup has the data of the moment when it began, whatever is written, de
   await restored.close();
 });
 
-test("four backups can run at a time, and a backup that is abandoned or aborted makes room for another", { timeout: 20_000 }, async () => {
-  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-  await engine.put("a", randomBytes(100_000));
-  for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.backup()) break;
-  const controller = new AbortController();
-  const four = Array.from({ length: 4 }, () => engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator]());
-  for (const one of four) assert.equal((await one.next()).done, false);
-  await assert.rejects(gather(engine.maintenance.backup()), { code: "OVERLOADED" });
-  controller.abort();
-  for (const one of four) await assert.rejects(async () => one.next(), { name: "AbortError" });
-  const waiting = new AbortController();
-  const piece = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
-  waiting.abort();
-  await assert.rejects(async () => piece, { name: "AbortError" });
-  await gather(engine.maintenance.backup());
-  const iterated = engine.maintenance.backup();
-  await gather(iterated);
-  await assert.rejects(gather(iterated), { code: "INVALID_ARGUMENT" });
-  await assert.rejects(gather(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
-  const left = engine.maintenance.backup();
-  await engine.close();
-  await assert.rejects(gather(left), { code: "CLOSED" });
-  assert.throws(() => engine.maintenance.backup(), { code: "CLOSED" });
-});
+test(
+  "four backups can run at a time, and a backup that is abandoned or aborted makes room for another",
+  { timeout: 20_000 },
+  async () => {
+    const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+    await engine.put("a", randomBytes(100_000));
+    for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.backup()) break;
+    const controller = new AbortController();
+    const four = Array.from({ length: 4 }, () =>
+      engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator](),
+    );
+    for (const one of four) assert.equal((await one.next()).done, false);
+    await assert.rejects(gather(engine.maintenance.backup()), { code: "OVERLOADED" });
+    controller.abort();
+    for (const one of four) await assert.rejects(async () => one.next(), { name: "AbortError" });
+    const waiting = new AbortController();
+    const piece = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
+    waiting.abort();
+    await assert.rejects(async () => piece, { name: "AbortError" });
+    await gather(engine.maintenance.backup());
+    const iterated = engine.maintenance.backup();
+    await gather(iterated);
+    await assert.rejects(gather(iterated), { code: "INVALID_ARGUMENT" });
+    await assert.rejects(gather(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
+    const left = engine.maintenance.backup();
+    await engine.close();
+    await assert.rejects(gather(left), { code: "CLOSED" });
+    assert.throws(() => engine.maintenance.backup(), { code: "CLOSED" });
+  },
+);
 
 const corrupt = (error: unknown): boolean => {
   assert.ok(EngineError.is(error, "CORRUPT"), String(error));

@@ -61,7 +61,10 @@ export class LocalBackup implements AsyncIterable<Bytes> {
 
   [Symbol.asyncIterator](): AsyncIterator<Bytes> {
     if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a backup may be iterated once", { argument: "backup", reason: "already iterated" });
+      throw new EngineError("INVALID_ARGUMENT", "a backup may be iterated once", {
+        argument: "backup",
+        reason: "already iterated",
+      });
     this.#iterated = true;
     return this.#pieces();
   }

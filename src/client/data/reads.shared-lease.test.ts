@@ -135,7 +135,11 @@ test("a lease read is never answered from shared memory after the machine was su
           reads++;
           return shared.call(this, slot);
         };
-        assert.equal(await isAsked(), true, `the lease is given up before read ${first}, the distance told before read ${second}`);
+        assert.equal(
+          await isAsked(),
+          true,
+          `the lease is given up before read ${first}, the distance told before read ${second}`,
+        );
       }
     }
   } finally {

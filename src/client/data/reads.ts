@@ -72,7 +72,8 @@ export class LocalReads {
       const sharedKey = written > 0 ? writtenKey : toKey(key);
       const hit = this.shared!.get(sharedKey, written > 0 ? written : sharedKey.byteLength);
       if (hit === undefined) return Promise.resolve(undefined);
-      if (hit !== "retry") return Promise.resolve(createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit));
+      if (hit !== "retry")
+        return Promise.resolve(createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit));
     }
     const bytes = toKey(key);
     const { calls } = this.#context;
@@ -196,7 +197,11 @@ export class LocalReads {
                 ? { start: interval.start, end: behind.after }
                 : { start: keyAfter(behind.after), end: interval.end };
           const { call, reply } = this.#context.calls.range({
-            request: { ...rangeRequest(rest, options, false), limit, ...(behind === undefined ? {} : { revision: behind.first.revision }) },
+            request: {
+              ...rangeRequest(rest, options, false),
+              limit,
+              ...(behind === undefined ? {} : { revision: behind.first.revision }),
+            },
             bytesMax: this.#context.settings.scanPageBytes,
             // The first page has fixed the revision. From then on this node has it.
             consistency: behind === undefined ? consistency : "eventual",

@@ -111,7 +111,8 @@ const capture = (resolve: (result: AnyTxnResult | PromiseLike<never>) => void): 
 
 function resultOf(txn: TxnCommand, reader: ResultReader, answerBytesMax: number): AnyTxnResult {
   const { succeeded, revision } = reader;
-  if (reader.cut) throw answerTooLong(`the transaction was done at revision ${revision}, but what it read exceeds`, answerBytesMax);
+  if (reader.cut)
+    throw answerTooLong(`the transaction was done at revision ${revision}, but what it read exceeds`, answerBytesMax);
   return { succeeded, revision, results: resultsOf(succeeded ? txn.success : txn.failure, reader.answers()) };
 }
 

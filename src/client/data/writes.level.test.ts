@@ -18,7 +18,11 @@ test("no increment reaches the log before the upgrade to feature level 2 is fini
   context.after(() => cluster.close());
   const engine = await cluster.leader();
   const fleeting = ["a", "b"].map((put) => ({ put, value: "", ttlMs: 60_000 }));
-  const calls = [() => engine.increment("n"), () => engine.txn({ success: [{ increment: "n" }] }), () => engine.txn({ success: fleeting })];
+  const calls = [
+    () => engine.increment("n"),
+    () => engine.txn({ success: [{ increment: "n" }] }),
+    () => engine.txn({ success: fleeting }),
+  ];
   await engine.txn({ success: fleeting.slice(1) });
   await cluster.clock.advance(2_000);
   const { commitIndex } = await engine.maintenance.status();

@@ -28,7 +28,11 @@ export class LocalWrites {
     this.#context = context;
   }
 
-  put(key: Key, value: Value | undefined, options?: PutOptions & { readonly ignoreValue?: true | undefined }): Promise<PutResult> {
+  put(
+    key: Key,
+    value: Value | undefined,
+    options?: PutOptions & { readonly ignoreValue?: true | undefined },
+  ): Promise<PutResult> {
     try {
       if (options !== undefined) return this.#putWith(key, value, options);
       const { calls, settings } = this.#context;
@@ -43,7 +47,11 @@ export class LocalWrites {
     }
   }
 
-  #putWith(key: Key, value: Value | undefined, options: PutOptions & { readonly ignoreValue?: true | undefined }): Promise<PutResult> {
+  #putWith(
+    key: Key,
+    value: Value | undefined,
+    options: PutOptions & { readonly ignoreValue?: true | undefined },
+  ): Promise<PutResult> {
     try {
       checkOptions(options, KNOWN_PUT, "options");
       // The options are read once, and before the key is encoded. A property may be a function
@@ -65,7 +73,10 @@ export class LocalWrites {
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
         (result) => {
           if (result.cut)
-            throw answerTooLong(`the key was written at revision ${result.revision}, but its previous value exceeds`, answerBytesMax);
+            throw answerTooLong(
+              `the key was written at revision ${result.revision}, but its previous value exceeds`,
+              answerBytesMax,
+            );
           return putResult(result);
         },
       );
@@ -90,7 +101,10 @@ export class LocalWrites {
       return this.#context.command({ signal, timeoutMs }, add, (result) => {
         const { deleted, revision } = result;
         if (result.cut)
-          throw answerTooLong(`${deleted} keys were deleted at revision ${revision}, but their previous values exceed`, answerBytesMax);
+          throw answerTooLong(
+            `${deleted} keys were deleted at revision ${revision}, but their previous values exceed`,
+            answerBytesMax,
+          );
         return { deleted, revision, prevKvs: result.prevKvs().map(createKeyValue) };
       });
     } catch (error) {

@@ -27,7 +27,11 @@ export interface Front {
  * Waits until the node is open, and makes its client. `log` gets the messages of the opening.
  * Rejects as Engine.open does.
  */
-export function openFront<T extends Front>(port: NodePort, create: (opened: Opened) => T, log?: EngineSettings["log"]): Promise<T> {
+export function openFront<T extends Front>(
+  port: NodePort,
+  create: (opened: Opened) => T,
+  log?: EngineSettings["log"],
+): Promise<T> {
   return new Promise((resolve, reject) => {
     let front: T | undefined;
     let failed = false;
@@ -100,7 +104,11 @@ export class EngineEnd {
       const { source, current, client } = linkCertificate;
       this.certificates.add({ use: "members", source, current, onRenewed: (renewed) => show({ current: renewed }) });
       if (client !== undefined)
-        this.certificates.add({ use: "members", ...client, onRenewed: (renewed) => show({ client: { ...client, current: renewed } }) });
+        this.certificates.add({
+          use: "members",
+          ...client,
+          onRenewed: (renewed) => show({ client: { ...client, current: renewed } }),
+        });
     }
     status.log("info", "opened", { name, member, cluster, durable, ...(listening === undefined ? {} : { listening }) });
   }

@@ -29,7 +29,10 @@ export async function openEngine(options: EngineOptions): Promise<Engine> {
  * Starts a node, in a thread of its own or in this one. `openMachine` opens its user's state
  * machine in this thread. Rejects as Engine.open does.
  */
-export async function openNode({ node, thread, workerUrl }: ResolvedOptions, openMachine?: OpenStateMachine<void>): Promise<NodePort> {
+export async function openNode(
+  { node, thread, workerUrl }: ResolvedOptions,
+  openMachine?: OpenStateMachine<void>,
+): Promise<NodePort> {
   try {
     await replaceRemovedMember(node);
     if (thread === "worker") return openNodeThread(node, workerUrl);

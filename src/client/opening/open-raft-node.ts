@@ -29,8 +29,11 @@ export async function openRaftNode(options: RaftNodeOptions): Promise<RaftNode> 
 }
 
 /** Checks the options of RaftNode.open. Throws INVALID_ARGUMENT. */
-export function resolveRaftOptions(given: RaftNodeOptions): ResolvedOptions & { readonly openMachine: OpenStateMachine<void> | undefined } {
-  if (typeof given !== "object" || given === null) throw invalidArgument("options", "it must be an object with dataDir and stateMachine");
+export function resolveRaftOptions(
+  given: RaftNodeOptions,
+): ResolvedOptions & { readonly openMachine: OpenStateMachine<void> | undefined } {
+  if (typeof given !== "object" || given === null)
+    throw invalidArgument("options", "it must be an object with dataDir and stateMachine");
   const { stateMachine, ...options } = given;
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const resolved = resolveOptions(options);

@@ -155,7 +155,10 @@ describe("Engine.recover", () => {
     await assert.rejects(Engine.recover({ from }), hasCode("IN_USE", /in use by this process/));
     await engine.close();
     await assert.rejects(Engine.recover({ from: newDirectory() }), hasCode("INVALID_ARGUMENT", /there is no directory/));
-    await assert.rejects(Engine.recover({ from: mkdtempSync(join(root, "empty-")) }), hasCode("INVALID_ARGUMENT", /holds no member/));
+    await assert.rejects(
+      Engine.recover({ from: mkdtempSync(join(root, "empty-")) }),
+      hasCode("INVALID_ARGUMENT", /holds no member/),
+    );
     const dataDir = mkdtempSync(join(root, "full-"));
     writeFileSync(join(dataDir, "file"), "");
     await assert.rejects(Engine.recover({ from, dataDir }), hasCode("INVALID_ARGUMENT", /is not empty/));

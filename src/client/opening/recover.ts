@@ -47,7 +47,10 @@ export interface RecoverResult {
 }
 
 /** Describes what a survivor holds, for people who have to choose one. */
-export interface SurvivorReport extends Pick<Survivor, "identity" | "configuration" | "last" | "stored" | "lastEntryAt" | "keys"> {
+export interface SurvivorReport extends Pick<
+  Survivor,
+  "identity" | "configuration" | "last" | "stored" | "lastEntryAt" | "keys"
+> {
   readonly directory: string;
   readonly revision: Revision;
   /** Why another disk is better, even if it is not as far. */
@@ -92,7 +95,13 @@ export async function recoverIf(options: RecoverOptions, confirm: Confirm): Prom
     if (inPlace) rmSync(next, { recursive: true, force: true });
     const directory = inPlace ? next : dataDir;
     const { name } = survivor.identity;
-    const revision = await makeMember(directory, { backup: survivor, name, bootstrap: undefined, bumpRevision: SURVIVOR_STEP, signal });
+    const revision = await makeMember(directory, {
+      backup: survivor,
+      name,
+      bootstrap: undefined,
+      bumpRevision: SURVIVOR_STEP,
+      signal,
+    });
     const { clusterId } = foundedMember(directory)!;
     return { revision, keys: survivor.keys, clusterId, kept: inPlace ? replace(from) : from };
   });

@@ -122,7 +122,8 @@ interface CheckedRestore {
 }
 
 function checkRestore(options: RestoreOptions): CheckedRestore {
-  if (typeof options !== "object" || options === null) throw invalidArgument("options", "it must be an object with from and dataDir");
+  if (typeof options !== "object" || options === null)
+    throw invalidArgument("options", "it must be an object with from and dataDir");
   checkOptions(options, KNOWN, "options");
   const { from, name, bumpRevision = SURVIVOR_STEP, signal } = options;
   checkSignal(signal);

@@ -45,7 +45,10 @@ test("a member whose address differs from its own entry in bootstrap is refused,
   assert.throws(resolving("127.0.0.1:2380", undefined, list.n1), isInvalid("peer.listen", /listen there/));
   assert.throws(resolving("10.0.0.1:0", undefined, list.n1), isInvalid("peer.listen", /listen there/));
   assert.throws(resolving("0.0.0.0:2380", "10.0.0.9:2380", list.n1), isInvalid("peer.advertise", /make both the same/));
-  assert.throws(resolving("0.0.0.0:2380", "other.example:2380", "db.example:2380"), isInvalid("peer.advertise", /make both the same/));
+  assert.throws(
+    resolving("0.0.0.0:2380", "other.example:2380", "db.example:2380"),
+    isInvalid("peer.advertise", /make both the same/),
+  );
 });
 
 test("a member may listen at its address in bootstrap, at a wildcard, or at an address to which a host name may resolve", () => {
@@ -82,7 +85,10 @@ test("a dataDir that is a file is refused", async () => {
 
 test("the error for an invalid ttlMs names the value", async () => {
   const engine = await openEngine({ dataDir: "memory:", thread: "inline" });
-  await assert.rejects(engine.put("a", "1", { ttlMs: 0 }), isInvalid("ttlMs", /it must be an integer from 1 to \d+, not number 0/));
+  await assert.rejects(
+    engine.put("a", "1", { ttlMs: 0 }),
+    isInvalid("ttlMs", /it must be an integer from 1 to \d+, not number 0/),
+  );
   await assert.rejects(engine.put("a", "1", { ttlMs: 1.5 }), isInvalid("ttlMs", /not number 1\.5/));
   await assert.rejects(engine.compareAndSwap("a", undefined, "1", { ttlMs: -1 }), isInvalid("ttlMs", /not number -1/));
   await engine.close();
@@ -103,7 +109,10 @@ test("a read that waits in vain for a revision rejects with an error that names 
 });
 
 /** Resolves with the first record of the log that fits. */
-function logUntil(fits: (record: LogRecord) => boolean): { readonly log: (record: LogRecord) => void; readonly found: Promise<LogRecord> } {
+function logUntil(fits: (record: LogRecord) => boolean): {
+  readonly log: (record: LogRecord) => void;
+  readonly found: Promise<LogRecord>;
+} {
   let resolve!: (record: LogRecord) => void;
   const found = new Promise<LogRecord>((fulfil) => (resolve = fulfil));
   return {
@@ -121,7 +130,8 @@ test("a member that listens for others and founds a cluster of one warns about t
     openEngine({ dataDir, name: "n1", peer: { listen: "127.0.0.1:0" }, thread: "inline", log: (record) => records.push(record) });
   const engine = await open();
   await engine.put("a", "1");
-  const warnings = (): readonly LogRecord[] => records.filter(({ message }) => message.startsWith("a new cluster of this node alone"));
+  const warnings = (): readonly LogRecord[] =>
+    records.filter(({ message }) => message.startsWith("a new cluster of this node alone"));
   assert.equal(warnings().length, 1);
   assert.equal(warnings()[0]?.level, "warn");
   await engine.close();
@@ -134,7 +144,8 @@ test("a member that listens for others and founds a cluster of one warns about t
 test("members with different bootstrap lists both warn, and name both lists", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { n1, n2, n3 } = cluster.bootstrap as { n1: string; n2: string; n3: string };
-  const told = (record: LogRecord): boolean => record.message === "another member was given another founding list or another backup";
+  const told = (record: LogRecord): boolean =>
+    record.message === "another member was given another founding list or another backup";
   const one = logUntil((record) => told(record) && String(record.fields["otherSays"]).includes("founded as"));
   const two = logUntil((record) => told(record) && String(record.fields["otherSays"]).includes("founded as"));
   try {

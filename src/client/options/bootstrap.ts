@@ -22,13 +22,20 @@ export function checkName(name: unknown, argument: string): void {
 }
 
 /** Throws INVALID_ARGUMENT. Returns a copy of the list. */
-export function checkJoin(join: unknown, own: { readonly peer: PeerListener | undefined; readonly bootstrap: unknown }): readonly string[] {
+export function checkJoin(
+  join: unknown,
+  own: { readonly peer: PeerListener | undefined; readonly bootstrap: unknown },
+): readonly string[] {
   const isAddress = (text: unknown): boolean =>
     typeof text === "string" && parseMemberPlaces(text)?.every((place) => "path" in place || place.port !== 0) === true;
   if (!Array.isArray(join) || join.length === 0 || join.length > FOUNDING_LIST_MAX || !join.every(isAddress))
-    throw invalidArgument("join", `it must be a list of 1 to ${FOUNDING_LIST_MAX} addresses "host:port", not ${describeValue(join)}`);
+    throw invalidArgument(
+      "join",
+      `it must be a list of 1 to ${FOUNDING_LIST_MAX} addresses "host:port", not ${describeValue(join)}`,
+    );
   if (own.peer === undefined) throw invalidArgument("peer", "a node that joins a cluster needs peer.listen");
-  if (own.bootstrap !== undefined) throw invalidArgument("join", "a node either founds a cluster (`bootstrap`) or joins one, not both");
+  if (own.bootstrap !== undefined)
+    throw invalidArgument("join", "a node either founds a cluster (`bootstrap`) or joins one, not both");
   return [...(join as readonly string[])];
 }
 
@@ -54,7 +61,10 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, own:
     throw invalidArgument("bootstrap", "two members have the same address");
   const { name, peer } = own;
   if (name === undefined || !Object.hasOwn(bootstrap, name)) {
-    throw invalidArgument("name", `with bootstrap, name says which of ${entries.map(([member]) => member).join(", ")} this node is`);
+    throw invalidArgument(
+      "name",
+      `with bootstrap, name says which of ${entries.map(([member]) => member).join(", ")} this node is`,
+    );
   }
   if (entries.length > 1 && peer === undefined) throw invalidArgument("peer", "a cluster of several members needs peer.listen");
   if (peer !== undefined) checkOwnAddress({ name, address: bootstrap[name] ?? "", peer });
@@ -68,7 +78,8 @@ function checkOwnAddress(own: { readonly name: string; readonly address: string;
   const { name, address, peer } = own;
   const { isAdvertised } = peer;
   const said = parseMemberPlaces(isAdvertised ? peer.advertise : peer.listen) ?? [];
-  const isSame = (listed: MemberPlace): boolean => said.some((place) => (isAdvertised ? isEqual(listed, place) : mayBeOne(listed, place)));
+  const isSame = (listed: MemberPlace): boolean =>
+    said.some((place) => (isAdvertised ? isEqual(listed, place) : mayBeOne(listed, place)));
   if (parseMemberPlaces(address)?.every(isSame) === true) return;
   const moved = "if the member has moved since its cluster was founded, leave bootstrap out, and it tells the others";
   if (isAdvertised) {

@@ -329,7 +329,8 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   checkNumber(pendingCallsMax, "limits.pendingCallsMax", { min: 1, max: 10_000_000 });
   checkNumber(txnOpsMax, "limits.txnOpsMax", { min: 1, max: TXN_OPS_CEILING });
   checkNumber(watchersMax, "limits.watchersMax", { min: 0, max: WATCHERS_CEILING });
-  if (log !== undefined && typeof log !== "function") throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
+  if (log !== undefined && typeof log !== "function")
+    throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
   if (name !== undefined) checkName(name, "name");
   const directory = resolveDirectory(options.dataDir);
   const { listener: peer, certificate: linkCertificate } = resolvePeer(options.peer);
@@ -406,7 +407,10 @@ function resolveHistory(history: HistoryOptions | "forever" | undefined, dataByt
     return { historyMs: Number.POSITIVE_INFINITY, historyRevisionsMin: 0, historyRevisionsMax: all, historyBytesMax: all };
   }
   if (history !== undefined && (typeof history !== "object" || history === null))
-    throw invalidArgument("history", `it must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", not ${describeValue(history)}`);
+    throw invalidArgument(
+      "history",
+      `it must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", not ${describeValue(history)}`,
+    );
   checkOptions(history, KNOWN_HISTORY, "history");
   const { ms = HISTORY_MS, revisionsMax = HISTORY_REVISIONS_MAX, bytesMax = Math.floor(dataBytesMax / 2) } = history ?? {};
   if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, "history.ms", { min: 0, integer: false });
@@ -482,7 +486,8 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   if (listen === undefined) throw invalidArgument("peer.listen", `it must be "host:port", not ${describeValue(peer.listen)}`);
   const advertise = peer.advertise ?? peer.listen;
   const advertised = typeof advertise === "string" ? parseMemberPlaces(advertise) : undefined;
-  if (advertised === undefined) throw invalidArgument("peer.advertise", `it must be "host:port", not ${describeValue(peer.advertise)}`);
+  if (advertised === undefined)
+    throw invalidArgument("peer.advertise", `it must be "host:port", not ${describeValue(peer.advertise)}`);
   const hosts = advertised.flatMap((place) => ("host" in place ? [place.host] : []));
   if (hosts.some(isWildcard))
     throw invalidArgument("peer.advertise", "others cannot reach a wildcard address: say where they find this node");
@@ -526,8 +531,10 @@ function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
   if (tls !== undefined) throw invalidArgument("peer.joinKey", "it takes the place of certificates: give only one of the two");
   const joinKeys = [joinKey].flat().map((key) => (typeof key === "string" ? key.trim() : ""));
   // Each key lets its holder in. Others can guess a path, a comment or the first line of a PEM file.
-  if (joinKeys.some((key) => existsSync(key))) throw invalidArgument("peer.joinKey", "it is the path of a file: give the text in the file");
-  if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key))) return { joinKeys };
+  if (joinKeys.some((key) => existsSync(key)))
+    throw invalidArgument("peer.joinKey", "it is the path of a file: give the text in the file");
+  if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key)))
+    return { joinKeys };
   const reason = `it must be a random text of at least ${JOIN_KEY_LENGTH_MIN} characters, without blanks or comments; \`openssl rand -hex 32\` makes one`;
   throw invalidArgument("peer.joinKey", reason);
 }

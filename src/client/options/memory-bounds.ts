@@ -47,7 +47,8 @@ export const WATCHERS_CEILING = 10_000_000;
 const WATCHER_BYTES = 8_192;
 
 export function memoryBounds(memoryBytes: number): MemoryBounds {
-  const share = (parts: number, min: number, max: number): number => Math.min(max, Math.max(min, Math.floor(memoryBytes / parts)));
+  const share = (parts: number, min: number, max: number): number =>
+    Math.min(max, Math.max(min, Math.floor(memoryBytes / parts)));
   return {
     dataBytesMax: share(4, 1 << 20, QUOTA_MAX),
     logMemoryBytesMax: share(16, 4 << 20, 64 << 20),

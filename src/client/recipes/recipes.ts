@@ -41,7 +41,8 @@ function recipesOf(scope: Scope): Recipes {
     namespace: (prefix) => new Namespace(client, prefix, (inner) => addRecipes(inner, scope.host, scope)),
     lock: (name, options) => takeLock(scope, name, options),
     tryLock: (name, options) => tryLock(scope, name, options),
-    withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) => withLock(scope, name, ...withOptions(rest)),
+    withLock: <T>(name: string, ...rest: CallbackLast<LockOptions, (lock: Lock) => T>) =>
+      withLock(scope, name, ...withOptions(rest)),
     election: (name) => new NamedElection(scope, name),
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: HeldContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),

@@ -151,7 +151,9 @@ export const clientSuite: readonly ClientCase[] = [
   {
     name: "a scan returns all keys at one revision while writes go on",
     run: async (client) => {
-      await Promise.all(Array.from({ length: 3_000 }, (_, i) => client.put(`scan/${String(i).padStart(5, "0")}`, "x".repeat(300))));
+      await Promise.all(
+        Array.from({ length: 3_000 }, (_, i) => client.put(`scan/${String(i).padStart(5, "0")}`, "x".repeat(300))),
+      );
       const scan = client.scan({ prefix: "scan/" });
       const { revision } = await scan.ready();
       let seen = 0;
@@ -165,7 +167,8 @@ export const clientSuite: readonly ClientCase[] = [
       }
       assert.equal(seen, 3_000);
       const backwards: string[] = [];
-      for await (const kv of client.scan({ prefix: "scan/" }, { order: "descending", limit: 3, keysOnly: true })) backwards.push(kv.key);
+      for await (const kv of client.scan({ prefix: "scan/" }, { order: "descending", limit: 3, keysOnly: true }))
+        backwards.push(kv.key);
       assert.equal(backwards.length, 3);
       assert.ok(backwards[0]! > backwards[2]!);
       await client.delete({ prefix: "scan/" });

@@ -18,7 +18,9 @@ export const jobSuite: readonly ClientCase[] = [
       });
       await until(() => first.state === "running");
       const found: (string | undefined)[] = [];
-      const second = client.singleton("one", { onReturn: "stop" }, async () => found.push((await client.get("one-checkpoint"))?.text()));
+      const second = client.singleton("one", { onReturn: "stop" }, async () =>
+        found.push((await client.get("one-checkpoint"))?.text()),
+      );
       await queued(client, "one", 2);
       await assert.rejects(first.close({ timeoutMs: 50 }), code("TIMEOUT"));
       assert.deepEqual([first.state, second.state], ["stopping", "waiting"]);
@@ -89,7 +91,8 @@ export const jobSuite: readonly ClientCase[] = [
       const presence = await client.register("service/a", "one");
       assert.deepEqual([presence.key, presence.state], ["service/a", "present"]);
       await Promise.all([presence.update("two"), presence.update("three")]);
-      const isBack = async (): Promise<boolean> => (await client.get("service/a"))?.text() === "three" && presence.state === "present";
+      const isBack = async (): Promise<boolean> =>
+        (await client.get("service/a"))?.text() === "three" && presence.state === "present";
       await client.leases.revoke((await client.get("service/a"))!.lease!);
       await until(isBack);
       await client.delete("service/a");

@@ -186,7 +186,10 @@ export const lockSuite: readonly ClientCase[] = [
       const second = await campaign;
       assert.equal(await next(), "two");
       assert.equal((await election.leader())?.createRevision, second.token);
-      await assert.rejects(first.proclaim("late"), { code: "LOST", details: { what: "leadership", name: "vote", token: first.token } });
+      await assert.rejects(first.proclaim("late"), {
+        code: "LOST",
+        details: { what: "leadership", name: "vote", token: first.token },
+      });
       await second.resign();
       assert.equal(await next(), undefined);
       const last = next();
@@ -199,7 +202,15 @@ export const lockSuite: readonly ClientCase[] = [
     run: async (client) => {
       const invalid = code("INVALID_ARGUMENT");
       for (const name of ["", undefined, 7, "\ud800"]) await assert.rejects(client.lock(name as never), invalid);
-      for (const options of [null, { ttl: 1 }, { ttlMs: 0 }, { heldMsMax: Number.NaN }, { timeoutMs: -1 }, { signal: 1 }, { owner: 1 }]) {
+      for (const options of [
+        null,
+        { ttl: 1 },
+        { ttlMs: 0 },
+        { heldMsMax: Number.NaN },
+        { timeoutMs: -1 },
+        { signal: 1 },
+        { owner: 1 },
+      ]) {
         await assert.rejects(
           client.withLock("unfit", options as never, () => {}),
           invalid,

@@ -15,7 +15,9 @@ export const maintenanceSuite: readonly ClientCase[] = [
       const { revision } = await client.put("status/a", "1");
       await client.get("status/a", { minRevision: revision });
       const status = await client.maintenance.status();
-      assert.ok(status.revision >= revision && status.lastApplied > before.lastApplied && status.commitIndex >= status.lastApplied);
+      assert.ok(
+        status.revision >= revision && status.lastApplied > before.lastApplied && status.commitIndex >= status.lastApplied,
+      );
       assert.ok(status.keys >= 1 && status.dataBytes > before.dataBytes && status.dataBytesMax > status.dataBytes);
       assert.ok(status.compactRevision >= 1 && status.compactRevision <= status.revision);
       assert.match(`${status.clusterId} ${status.memberId} ${status.leader}`, /^[0-9a-f]{16} [0-9a-f]{16} [0-9a-f]{16}$/);

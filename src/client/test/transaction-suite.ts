@@ -23,7 +23,13 @@ export const transactionSuite: readonly ClientCase[] = [
       const { revision } = await client.put("txn/a", "1");
       const taken = await client.txn({
         compare: [
-          { key: "txn/a", value: "1", modRevision: revision, version: { greaterThan: 0 }, createRevision: { lessThan: revision + 1 } },
+          {
+            key: "txn/a",
+            value: "1",
+            modRevision: revision,
+            version: { greaterThan: 0 },
+            createRevision: { lessThan: revision + 1 },
+          },
         ],
         success: [
           { put: "txn/b", value: "2" },
@@ -67,7 +73,11 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.equal(await holds({ key: "cmp/a", exists: true }), true);
       assert.equal(await holds({ key: "cmp/none", exists: false }), true);
       assert.equal(await holds({ key: "cmp/none", version: 0, createRevision: 0, modRevision: 0, lease: "0" }), true);
-      assert.equal(await holds({ key: "cmp/none", value: { not: "x" } }), false, "nothing can be said of the value of what is not there");
+      assert.equal(
+        await holds({ key: "cmp/none", value: { not: "x" } }),
+        false,
+        "nothing can be said of the value of what is not there",
+      );
       assert.equal(await holds({ key: "cmp/a", value: { lessThan: "n" } }), true);
       assert.equal(await holds({ key: "cmp/a", value: new Uint8Array([0x6d]) }), true);
       assert.equal(await holds({ key: "cmp/b", lease }), true);
@@ -118,7 +128,10 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.equal(read.results[0]?.text(), "1");
       assert.deepEqual([read.results[1].count, read.results[2].count], [2, 1]);
       assert.deepEqual(await client.txn({}), { succeeded: true, revision, results: [] });
-      await assert.rejects(client.txn({ success: [{ range: { all: true }, revision: revision + 1_000_000 }] }), code("FUTURE_REVISION"));
+      await assert.rejects(
+        client.txn({ success: [{ range: { all: true }, revision: revision + 1_000_000 }] }),
+        code("FUTURE_REVISION"),
+      );
     },
   },
   {
@@ -150,7 +163,10 @@ export const transactionSuite: readonly ClientCase[] = [
       const cycle: { success: Op[] } = { success: [] };
       cycle.success.push({ txn: cycle });
       await invalid(cycle.success);
-      for (const missing of [{ put: "bad/b", ignoreValue: true } as const, { put: "bad/b", value: "", ignoreLease: true } as const]) {
+      for (const missing of [
+        { put: "bad/b", ignoreValue: true } as const,
+        { put: "bad/b", value: "", ignoreLease: true } as const,
+      ]) {
         await assert.rejects(client.txn({ success: [{ put: "bad/c", value: "1" }, missing] }), code("NOT_FOUND"));
       }
       await assert.rejects(client.txn({ success: [{ put: "bad/c", value: "1", lease: "abcd" }] }), code("NOT_FOUND"));

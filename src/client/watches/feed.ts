@@ -406,7 +406,11 @@ export class WatchFeed {
     const bytesMax =
       this.#gathering > 0 ? GATHERED_LOG_BYTES_MAX : Math.min(GATHERED_LOG_BYTES_MAX, this.#members.size * READER_LOG_BYTES_MAX);
     this.#settle();
-    while (this.hasMany && this.head > this.#first && (this.#watches.isFull || (this.#bytes > bytesMax && this.head - this.#first > 1))) {
+    while (
+      this.hasMany &&
+      this.head > this.#first &&
+      (this.#watches.isFull || (this.#bytes > bytesMax && this.head - this.#first > 1))
+    ) {
       if (this.#hasLeft()) continue;
       this.#drop();
       this.#settle();

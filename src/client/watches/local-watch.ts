@@ -73,7 +73,10 @@ export class LocalWatch implements Watch, WatchReader {
 
   [Symbol.asyncIterator](): AsyncIterator<WatchBatch> {
     if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a watch may be iterated once", { argument: "watch", reason: "already iterated" });
+      throw new EngineError("INVALID_ARGUMENT", "a watch may be iterated once", {
+        argument: "watch",
+        reason: "already iterated",
+      });
     this.#iterated = true;
     return {
       next: () => this.#next(),
@@ -183,6 +186,8 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   #endError(): EngineError {
-    return this.#ended === "closed" || this.#ended === undefined ? new EngineError("CLOSED", "the watch is closed", {}) : this.#ended;
+    return this.#ended === "closed" || this.#ended === undefined
+      ? new EngineError("CLOSED", "the watch is closed", {})
+      : this.#ended;
   }
 }

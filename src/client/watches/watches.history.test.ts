@@ -21,7 +21,9 @@ async function writeMuch(prefix: string): Promise<number> {
   const batches = beside[Symbol.asyncIterator]();
   let revision = 0;
   for (let round = 0; round < 20; round++) {
-    const results = await Promise.all(Array.from({ length: HISTORY }, (_, i) => engine.put(`${prefix}${i}`, `${round} `.repeat(1_000))));
+    const results = await Promise.all(
+      Array.from({ length: HISTORY }, (_, i) => engine.put(`${prefix}${i}`, `${round} `.repeat(1_000))),
+    );
     revision = results.at(-1)!.revision;
     for (let told = 0; told < HISTORY;) if ((await batches.next()).value.kind === "events") told++;
   }
@@ -100,7 +102,8 @@ test("a watch with `initial` gets all present key-values and then every later ch
     if (isFirst) assert.ok(batch.kind === "reset" && batch.reason === "initial");
     isFirst = false;
     if (batch.kind === "reset") for (const kv of batch.kvs) state.set(kv.key, kv.modRevision);
-    if (batch.kind === "events") for (const event of batch.events) if (event.kind === "put") state.set(event.kv.key, event.kv.modRevision);
+    if (batch.kind === "events")
+      for (const event of batch.events) if (event.kind === "put") state.set(event.kv.key, event.kv.modRevision);
     await new Promise((resolve) => setImmediate(resolve));
     if (batch.revision >= end) break;
   }

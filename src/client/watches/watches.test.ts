@@ -67,7 +67,10 @@ function putsOf(keys: readonly string[]): Watched[] {
   });
 }
 
-function toldOf(build: (batch: CommandBatch) => void, wanted: { readonly only?: "deletes"; readonly prevKv?: boolean } = {}): Watched[] {
+function toldOf(
+  build: (batch: CommandBatch) => void,
+  wanted: { readonly only?: "deletes"; readonly prevKv?: boolean } = {},
+): Watched[] {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const interval = { start: new Uint8Array(0), end: undefined };
   const rest = { fromRevision: undefined, prevKv: false, only: undefined, initial: false, onGap: "throw" } as const;
@@ -77,7 +80,10 @@ function toldOf(build: (batch: CommandBatch) => void, wanted: { readonly only?: 
   const batch = new CommandBatch();
   build(batch);
   const { count } = batch;
-  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count }, false);
+  machine.begin(
+    { index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
+    false,
+  );
   while (!machine.step(100));
   return hub.pump(1_000).map(({ id, kind, revision, bytes, count }) => ({
     kind: "watched",
@@ -207,7 +213,10 @@ test("if a reset begins again before its end, the reader gets only the second on
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const batch = new CommandBatch();
   for (const key of ["a", "b", "c"]) batch.put(new TextEncoder().encode(key), new Uint8Array(10));
-  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count: 3 }, false);
+  machine.begin(
+    { index: 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count: 3 },
+    false,
+  );
   while (!machine.step(100));
   const part = (start: string, end: string | undefined, revision: number, more: boolean): Watched => {
     const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

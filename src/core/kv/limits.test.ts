@@ -10,7 +10,11 @@ test("an interval with short bounds holds the same keys", () => {
   const bounds = [KEY_BYTES_MAX, KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 2, 100_000].flatMap((length) =>
     [4, 5, 6].map((last) => bytes(length, last)),
   );
-  const intervals = bounds.flatMap((start) => [intervalOf(start), { start, end: undefined }, ...bounds.map((end) => ({ start, end }))]);
+  const intervals = bounds.flatMap((start) => [
+    intervalOf(start),
+    { start, end: undefined },
+    ...bounds.map((end) => ({ start, end })),
+  ]);
   intervals.push(...bounds.map((end) => ({ start: new Uint8Array(0), end })));
   for (const interval of intervals) {
     const short = withShortBounds(interval);

@@ -140,7 +140,8 @@ function encodedBytes(configuration: Configuration): number {
   let bytes = 2 + 5 * 2 + 8 * (incoming.length + outgoing.length + learners.length + learnersNext.length);
   for (const member of members) {
     bytes += 8 + 1 + 2;
-    for (const text of [member.name, member.peerAddress, member.incarnation, ...member.clientAddresses]) bytes += 2 + 2 * text.length;
+    for (const text of [member.name, member.peerAddress, member.incarnation, ...member.clientAddresses])
+      bytes += 2 + 2 * text.length;
   }
   return bytes;
 }

@@ -88,7 +88,8 @@ export function onLeaderHeard(state: RaftState, leader: MemberId): void {
 export function onRequestVote(state: RaftState, message: RequestVote): void {
   const { preVote, from, term } = message;
   const { log } = state;
-  const upToDate = message.lastLogTerm > log.lastTerm || (message.lastLogTerm === log.lastTerm && message.lastLogIndex >= log.lastIndex);
+  const upToDate =
+    message.lastLogTerm > log.lastTerm || (message.lastLogTerm === log.lastTerm && message.lastLogIndex >= log.lastIndex);
   const sticky = isSticky(state) && (preVote || !message.transfer);
   // A member votes once in a term, for the first candidate that asks (Raft 5.2). If it knows the
   // term's leader, the term is decided and it votes for nobody.

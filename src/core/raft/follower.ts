@@ -98,7 +98,16 @@ function leaderCommitOf({ configuration, offeredIndex }: RaftState, { leaderComm
  * once the entries up to there are on disk.
  */
 export function accept(state: RaftState, to: string, index: number): void {
-  state.send({ kind: "AppendEntriesReply", from: state.id, to, term: state.term, success: true, index, conflictIndex: 0, conflictTerm: 0 });
+  state.send({
+    kind: "AppendEntriesReply",
+    from: state.id,
+    to,
+    term: state.term,
+    success: true,
+    index,
+    conflictIndex: 0,
+    conflictTerm: 0,
+  });
 }
 
 /**
@@ -110,7 +119,16 @@ function refuse(state: RaftState, { from: to, prevLogIndex: index, prevLogTerm }
   const { log } = state;
   const conflictIndex = Math.max(state.commitIndex, log.lastWithTermAtMost(Math.min(index, log.lastIndex), prevLogTerm));
   const conflictTerm = log.termAt(conflictIndex) ?? 0;
-  state.send({ kind: "AppendEntriesReply", from: state.id, to, term: state.term, success: false, index, conflictIndex, conflictTerm });
+  state.send({
+    kind: "AppendEntriesReply",
+    from: state.id,
+    to,
+    term: state.term,
+    success: false,
+    index,
+    conflictIndex,
+    conflictTerm,
+  });
 }
 
 /** Returns the position in `entries` of the first entry that this log does not hold. */

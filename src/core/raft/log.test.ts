@@ -109,7 +109,8 @@ test("the log gives the same answers as an array, and reports as persisted only 
         assert.equal(log.termAt(index), model.termAt(index), `the term of ${index}`);
         const entry = log.entryAt(index);
         if (entry !== undefined) assert.equal(entry, model.entryAt(index));
-        if (index > log.persistedIndex && index <= model.lastIndex) assert.ok(entry !== undefined, `${index} is not on disk, so in memory`);
+        if (index > log.persistedIndex && index <= model.lastIndex)
+          assert.ok(entry !== undefined, `${index} is not on disk, so in memory`);
         if (index > BASE.lastIncludedIndex && index <= log.persistedIndex) {
           // The entry must also be there after every write that is under way, because a later
           // write must not remove it.
@@ -120,12 +121,16 @@ test("the log gives the same answers as an array, and reports as persisted only 
       }
       const from = model.firstIndex + (place % (model.lastIndex - model.firstIndex + 2));
       const slice = log.slice(from, model.lastIndex, 100);
-      assert.deepEqual(slice, model.entries.slice(from - BASE.lastIncludedIndex - 1, from - BASE.lastIncludedIndex - 1 + slice.length));
+      assert.deepEqual(
+        slice,
+        model.entries.slice(from - BASE.lastIncludedIndex - 1, from - BASE.lastIncludedIndex - 1 + slice.length),
+      );
       if (from >= log.memoryFirst && from <= model.lastIndex) assert.ok(slice.length > 0);
       const hint = log.lastWithTermAtMost(from, term - 1);
       if (hint >= model.firstIndex - 1) {
         assert.ok((log.termAt(hint) as number) <= term - 1);
-        for (let index = hint + 1; index <= Math.min(from, model.lastIndex); index++) assert.ok((log.termAt(index) as number) > term - 1);
+        for (let index = hint + 1; index <= Math.min(from, model.lastIndex); index++)
+          assert.ok((log.termAt(index) as number) > term - 1);
       }
     }
     assert.equal(log.memoryBytes >= 0, true);

@@ -83,10 +83,16 @@ export class RaftLog {
       this.#runStarts.push(run.index);
       this.#runTerms.push(run.term);
     }
-    assert(this.#runStarts.length > 0 && (this.#runStarts[0] as number) <= firstIndex - 1, "the recovered term runs cover the base");
+    assert(
+      this.#runStarts.length > 0 && (this.#runStarts[0] as number) <= firstIndex - 1,
+      "the recovered term runs cover the base",
+    );
     assert(tail.length > 0 || lastIndex === base.lastIncludedIndex, "the last entry behind the base is recovered");
     for (const [i, entry] of tail.entries()) {
-      assert(entry.index === this.#memoryFirst + i && entry.term === this.termAt(entry.index), "the recovered tail agrees with its terms");
+      assert(
+        entry.index === this.#memoryFirst + i && entry.term === this.termAt(entry.index),
+        "the recovered tail agrees with its terms",
+      );
       this.#entries.push(entry);
       this.#memoryBytes += entry.record.byteLength;
     }

@@ -35,7 +35,10 @@ test("a change of a member's addresses leaves everything else as it is", () => {
 test("impossible addresses are refused with a reason", () => {
   const current = configurationOfLetters({ voters: "ABC" });
   assert.match(String(changeAddresses(current, idOf("D"), { clientAddresses: URLS })), /not a member/);
-  assert.match(String(changeAddresses(current, idOf("A"), { clientAddresses: Array.from({ length: 17 }, () => "x") })), /malformed/);
+  assert.match(
+    String(changeAddresses(current, idOf("A"), { clientAddresses: Array.from({ length: 17 }, () => "x") })),
+    /malformed/,
+  );
   assert.match(String(changeAddresses(current, idOf("A"), { peerAddress: "x".repeat(2_000) })), /too long/);
   const joint = configurationOfLetters({ voters: "AB", outgoing: "ABC" });
   assert.equal(changeAddresses(joint, idOf("A"), { clientAddresses: URLS }), "a change of membership is under way");
@@ -46,7 +49,11 @@ test("new addresses are committed as one entry and are then in every member's lo
   const a = cluster.elect("A");
   const before = a.raft.lastIndex;
   assert.equal(a.raft.proposeAddresses(idOf("B"), { clientAddresses: URLS }), undefined);
-  assert.match(a.raft.proposeAddresses(idOf("C"), { clientAddresses: URLS }) ?? "", /under way/, "only one change at a time is allowed");
+  assert.match(
+    a.raft.proposeAddresses(idOf("C"), { clientAddresses: URLS }) ?? "",
+    /under way/,
+    "only one change at a time is allowed",
+  );
   a.turn();
   cluster.settle();
   assert.deepEqual([a.raft.lastIndex, a.raft.commitIndex], [before + 1, before + 1]);

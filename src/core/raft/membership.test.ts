@@ -3,7 +3,14 @@ import { test } from "node:test";
 import fc from "fast-check";
 import type { Configuration } from "./configuration.ts";
 import { isWellFormed, MEMBERS_MAX } from "./configuration-codec.ts";
-import { changeConfiguration, ConfigurationHistory, decodeConfiguration, encodeConfiguration, isJoint, leaveJoint } from "./membership.ts";
+import {
+  changeConfiguration,
+  ConfigurationHistory,
+  decodeConfiguration,
+  encodeConfiguration,
+  isJoint,
+  leaveJoint,
+} from "./membership.ts";
 import { configurationOfLetters, idOf, recordOf } from "./test/cluster.ts";
 import { changeTo } from "./test/stories.ts";
 
@@ -35,7 +42,8 @@ test("a configuration survives encoding, whatever its texts hold", () => {
 
 test("decoding returns undefined for bytes that were cut, lengthened or changed, and never throws", () => {
   const bytes = encodeConfiguration(configurationOfLetters({ voters: "ABC", outgoing: "BCD", learners: "E", learnersNext: "D" }));
-  for (let length = 0; length < bytes.byteLength; length++) assert.equal(decodeConfiguration(bytes.subarray(0, length)), undefined);
+  for (let length = 0; length < bytes.byteLength; length++)
+    assert.equal(decodeConfiguration(bytes.subarray(0, length)), undefined);
   assert.equal(decodeConfiguration(new Uint8Array([...bytes, 0])), undefined);
   for (let at = 0; at < bytes.byteLength; at++) {
     for (const flip of [1, 0x80, 0xff]) {
@@ -86,7 +94,10 @@ test("changes that make no sense are refused with a reason", () => {
   assert.match(refused({ ...changeTo("AB"), voters: ["x", idOf("B")] }), /hex/);
   assert.match(refused({ ...changeTo("AB"), members: [recordOf("A", "2"), recordOf("B")] }), /incarnation/);
   assert.match(refused({ ...changeTo("A"), members: [{ ...recordOf("A"), name: "x".repeat(2_000) }] }), /too long/);
-  const many = Array.from({ length: MEMBERS_MAX + 1 }, (_, i) => ({ ...recordOf("A"), id: (i + 100).toString(16).padStart(16, "0") }));
+  const many = Array.from({ length: MEMBERS_MAX + 1 }, (_, i) => ({
+    ...recordOf("A"),
+    id: (i + 100).toString(16).padStart(16, "0"),
+  }));
   assert.match(refused({ voters: many.map(({ id }) => id), learners: [], members: many }), /more than/);
   const joint = configurationOfLetters({ voters: "AB", outgoing: "ABC" });
   assert.equal(changeConfiguration(joint, changeTo("A")), "a change of membership is under way");

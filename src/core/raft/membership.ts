@@ -8,7 +8,14 @@
  */
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
-import { decodeConfiguration, isFeatureLevel, isMemberId, isMemberRecord, isWellFormed, MEMBERS_MAX } from "./configuration-codec.ts";
+import {
+  decodeConfiguration,
+  isFeatureLevel,
+  isMemberId,
+  isMemberRecord,
+  isWellFormed,
+  MEMBERS_MAX,
+} from "./configuration-codec.ts";
 import { entryPayload, type Entry } from "./entry.ts";
 
 export { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";

@@ -24,7 +24,10 @@ export function agreedValue(configuration: Configuration, valueOf: (id: MemberId
 /**
  * Tells how an election stands. `voteOf` returns undefined for a voter that has not answered yet.
  */
-export function tally(configuration: Pick<Configuration, "incoming" | "outgoing">, voteOf: (id: MemberId) => boolean | undefined): Tally {
+export function tally(
+  configuration: Pick<Configuration, "incoming" | "outgoing">,
+  voteOf: (id: MemberId) => boolean | undefined,
+): Tally {
   const incoming = tallyHalf(configuration.incoming, voteOf);
   const outgoing = configuration.outgoing.length === 0 ? "won" : tallyHalf(configuration.outgoing, voteOf);
   if (incoming === "lost" || outgoing === "lost") return "lost";

@@ -121,7 +121,12 @@ function startCluster(): { readonly members: readonly Member[]; readonly applied
       apply: (command) => commands.push(new TextDecoder().decode(command)),
       answerRead: (requestId, succeeds) => commands.push(`read ${requestId}: ${succeeds}`),
     };
-    const base = { lastIncludedIndex: 0, lastIncludedTerm: 0, clockMs: 0, configuration: configurationOfLetters({ voters: LETTERS }) };
+    const base = {
+      lastIncludedIndex: 0,
+      lastIncludedTerm: 0,
+      clockMs: 0,
+      configuration: configurationOfLetters({ voters: LETTERS }),
+    };
     const options: RaftOptions = {
       id: idOf(letter),
       recovered: {

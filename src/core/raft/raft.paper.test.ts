@@ -109,7 +109,16 @@ test("5.1: a request with a stale term is rejected, and the answer carries the c
   for (const message of [
     appendEntries("B", 4, { index: 1, term: 1 }, [4]),
     requestVote("B", 4, { index: 9, term: 4 }),
-    { kind: "Heartbeat", from: idOf("B"), to: idOf("A"), term: 4, commitIndex: 1, leaderCommitIndex: 1, round: 1, clockMs: 0 } as const,
+    {
+      kind: "Heartbeat",
+      from: idOf("B"),
+      to: idOf("A"),
+      term: 4,
+      commitIndex: 1,
+      leaderCommitIndex: 1,
+      round: 1,
+      clockMs: 0,
+    } as const,
   ]) {
     const reply = replyTo(member, message);
     assert.equal(reply?.term, 5);
@@ -338,7 +347,8 @@ test("5.3: an acknowledgement leaves only when the disk has the entries", () => 
   assert.equal(member.cluster.messages.length, 1);
 });
 
-test("5.3: the completion of a write counts only for those of its entries that the log still holds", () => stories.lateCompletion());
+test("5.3: the completion of a write counts only for those of its entries that the log still holds", () =>
+  stories.lateCompletion());
 
 test("5.3: a follower applies up to the leader's commit index, and never beyond what the append covers", () => {
   const member = alone([1, 1, 1], { term: 1 });
@@ -619,7 +629,16 @@ test("7: a member whose state machine is wrong takes a snapshot that its log doe
   const metaAt = (index: number): SnapshotMeta => ({ lastIncludedIndex: index, lastIncludedTerm: 2, clockMs: 0, configuration });
   const offer = (meta: SnapshotMeta): void =>
     member.step({ kind: "InstallSnapshot", from: idOf("B"), to: member.id, term: 2, snapshot: meta });
-  member.step({ kind: "Heartbeat", from: idOf("B"), to: member.id, term: 2, commitIndex: 4, leaderCommitIndex: 4, round: 1, clockMs: 0 });
+  member.step({
+    kind: "Heartbeat",
+    from: idOf("B"),
+    to: member.id,
+    term: 2,
+    commitIndex: 4,
+    leaderCommitIndex: 4,
+    round: 1,
+    clockMs: 0,
+  });
   member.raft.onApplied(3);
   offer(metaAt(3));
   assert.equal(member.raft.pendingSnapshot, undefined);
@@ -648,7 +667,8 @@ test("7: nothing enters the log while a snapshot takes its place", () => {
   assert.deepEqual([reply.success, reply.index], [true, 9]);
 });
 
-test("7, thesis 4.1: a snapshot carries the configuration as of its index, not the latest", () => stories.snapshotConfiguration());
+test("7, thesis 4.1: a snapshot carries the configuration as of its index, not the latest", () =>
+  stories.snapshotConfiguration());
 
 test("8: a new leader commits an empty entry of its own term, and answers no read before", () => {
   const cluster = three();
@@ -750,7 +770,8 @@ test("thesis 3.10: only another voter can be handed leadership", () => {
   assert.match(cluster.member("B").raft.transferLeadership(undefined) ?? "", /not the leader/);
 });
 
-test("thesis 4.2.2: a member that C_new leaves out campaigns while C_new may not be committed", () => stories.leftOutStillCampaigns());
+test("thesis 4.2.2: a member that C_new leaves out campaigns while C_new may not be committed", () =>
+  stories.leftOutStillCampaigns());
 
 test("thesis 6.4.1: the leader lease counts from when the confirmed round was sent", () => stories.leaseFromSendTime());
 test("thesis 6.4.1: a suspension ends the leader lease", () => stories.suspensionEndsLease());

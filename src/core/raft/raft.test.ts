@@ -82,8 +82,26 @@ test("no message makes a member throw or damages its log", () => {
 test("a message to another member, or from this one, is ignored", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
-  a.step({ kind: "Heartbeat", from: idOf("B"), to: idOf("C"), term: 7, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 });
-  a.step({ kind: "Heartbeat", from: idOf("A"), to: idOf("A"), term: 7, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 });
+  a.step({
+    kind: "Heartbeat",
+    from: idOf("B"),
+    to: idOf("C"),
+    term: 7,
+    commitIndex: 0,
+    leaderCommitIndex: 0,
+    round: 1,
+    clockMs: 0,
+  });
+  a.step({
+    kind: "Heartbeat",
+    from: idOf("A"),
+    to: idOf("A"),
+    term: 7,
+    commitIndex: 0,
+    leaderCommitIndex: 0,
+    round: 1,
+    clockMs: 0,
+  });
   assert.equal(a.raft.term, 0);
 });
 
@@ -387,16 +405,30 @@ test("a member that is started again counts the time that has passed if it is on
   );
   assert.equal(readingSince(mark, 4, here), undefined, "another leader's clock may be behind");
   assert.equal(readingSince(mark, 3, { ...here, now: 900 }), undefined, "a clock that went back has been restarted");
-  assert.equal(readingSince({ ...mark, origin: "" }, 3, { ...here, origin: "" }), undefined, "clocks without an origin cannot be compared");
-  assert.equal(readingSince(mark, 3, { ...here, wallNow: 99_000_000 }), 45_000.25, "setting the wall clock forward ends no lease");
+  assert.equal(
+    readingSince({ ...mark, origin: "" }, 3, { ...here, origin: "" }),
+    undefined,
+    "clocks without an origin cannot be compared",
+  );
+  assert.equal(
+    readingSince(mark, 3, { ...here, wallNow: 99_000_000 }),
+    45_000.25,
+    "setting the wall clock forward ends no lease",
+  );
   assert.equal(
     readingSince(mark, 3, { ...here, now: 900_000 }),
     45_001,
     "the monotonic clock may be that of a copied machine, so the wall clock bounds the time",
   );
-  assert.equal(readingSince(mark, 3, { ...here, wallNow: 8_000_000 }), undefined, "a wall clock that was set back cannot bound the time");
   assert.equal(
-    markOf(sealEntry(termStartRecord({ ...then, origin: "" }), { index: 7, term: 3, clockMs: 40_000, kind: "empty", featureLevel: 1 })),
+    readingSince(mark, 3, { ...here, wallNow: 8_000_000 }),
+    undefined,
+    "a wall clock that was set back cannot bound the time",
+  );
+  assert.equal(
+    markOf(
+      sealEntry(termStartRecord({ ...then, origin: "" }), { index: 7, term: 3, clockMs: 40_000, kind: "empty", featureLevel: 1 }),
+    ),
     undefined,
   );
   assert.equal(

@@ -29,7 +29,13 @@ import type { Entry } from "./entry.ts";
 import { onAppendEntries, onHeartbeat } from "./follower.ts";
 import { leaseUntil, noticeSuspension } from "./leader-lease.ts";
 import type { ClockMark } from "./lease-clock.ts";
-import { changeAddresses, changeConfiguration, raiseFeatureLevel, type AddressChange, type ConfigurationChange } from "./membership.ts";
+import {
+  changeAddresses,
+  changeConfiguration,
+  raiseFeatureLevel,
+  type AddressChange,
+  type ConfigurationChange,
+} from "./membership.ts";
 import type { Message, SnapshotMeta } from "./message.ts";
 import { TERM_MAX, type RaftOptions } from "./options.ts";
 import type { MemberProgress } from "./progress.ts";
@@ -144,7 +150,9 @@ export class Raft {
    */
   get pendingSnapshot(): SnapshotMeta | undefined {
     const { pendingSnapshot } = this.#state;
-    return pendingSnapshot !== undefined && isWanted(this.#state, pendingSnapshot.lastIncludedIndex) ? pendingSnapshot : undefined;
+    return pendingSnapshot !== undefined && isWanted(this.#state, pendingSnapshot.lastIncludedIndex)
+      ? pendingSnapshot
+      : undefined;
   }
 
   /**
@@ -279,7 +287,16 @@ export class Raft {
         return true;
       case "AppendEntries": {
         const index = message.prevLogIndex;
-        this.#state.send({ kind: "AppendEntriesReply", from, to, term, success: false, index, conflictIndex: 0, conflictTerm: 0 });
+        this.#state.send({
+          kind: "AppendEntriesReply",
+          from,
+          to,
+          term,
+          success: false,
+          index,
+          conflictIndex: 0,
+          conflictTerm: 0,
+        });
         return false;
       }
       case "Heartbeat":

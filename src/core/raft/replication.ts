@@ -129,7 +129,9 @@ function onAccepted(state: RaftState, progress: Progress, index: number): void {
   // A follower that waited for a snapshot can receive entries again once the log has the next one
   // for it.
   const found =
-    progress.state === "probe" ? index === progress.matchIndex : progress.state === "snapshot" && isInLog(state, progress.matchIndex + 1);
+    progress.state === "probe"
+      ? index === progress.matchIndex
+      : progress.state === "snapshot" && isInLog(state, progress.matchIndex + 1);
   if (found) {
     progress.becomeReplicate();
     progress.advancedAt = state.now;
@@ -151,7 +153,9 @@ function onRefused(state: RaftState, progress: Progress, { index, conflictIndex,
   }
   if (index !== progress.nextIndex - 1) return;
   const hint =
-    Number.isSafeInteger(conflictIndex) && conflictIndex >= 0 ? state.log.lastWithTermAtMost(conflictIndex, conflictTerm) : index - 1;
+    Number.isSafeInteger(conflictIndex) && conflictIndex >= 0
+      ? state.log.lastWithTermAtMost(conflictIndex, conflictTerm)
+      : index - 1;
   progress.becomeProbe(Math.min(index, hint + 1));
 }
 

@@ -71,7 +71,12 @@ export function becomeLeader(state: RaftState): void {
  * Appends an entry that the leader itself proposes (Raft 5.3). The header is written in front of
  * the payload, where the bytes lie.
  */
-export function appendOwn(state: RaftState, record: Uint8Array, kind: EntryKind, configuration: Configuration | undefined): Entry {
+export function appendOwn(
+  state: RaftState,
+  record: Uint8Array,
+  kind: EntryKind,
+  configuration: Configuration | undefined,
+): Entry {
   assert(state.role === "leader", "only a leader appends entries of its own");
   const clockMs = state.leaseClock.now(state.now);
   const { featureLevel } = configuration ?? state.configuration;

@@ -59,7 +59,8 @@ export function expireTransfer(state: RaftState): void {
  */
 export function handOver(state: RaftState): void {
   const target = furthest(state);
-  if (target !== undefined && target.matchIndex === state.log.lastIndex && !isJoint(state.configuration)) sendTimeoutNow(state, target.id);
+  if (target !== undefined && target.matchIndex === state.log.lastIndex && !isJoint(state.configuration))
+    sendTimeoutNow(state, target.id);
 }
 
 function sendTimeoutNow(state: RaftState, to: MemberId): void {

@@ -12,7 +12,9 @@ const timeout = 300_000;
 
 async function runShortly(t: TestContext, options: Pick<RunOptions, "seed" | "network">): Promise<void> {
   const { history, changes, faults, snapshots } = await runChaos({ ...options, seconds: 12, megabytes: 2 });
-  t.diagnostic(`${history.operations.length} operations, ${changes.length} revisions; ${faults.map(({ kind }) => kind).join("; ")}`);
+  t.diagnostic(
+    `${history.operations.length} operations, ${changes.length} revisions; ${faults.map(({ kind }) => kind).join("; ")}`,
+  );
   const write = history.operations.findLast(({ body, outcome }) => body.kind === "put" && outcome === "ok");
   assert.ok(write !== undefined && faults.length > 0);
   assert.ok(snapshots.begun > 0, "the member that has joined needed a snapshot");

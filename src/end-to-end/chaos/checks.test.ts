@@ -45,7 +45,14 @@ function draft(): Draft {
     operation(1_100, 7, { kind: "put", key: "key/0", value: "b", ttlMs: undefined }),
   ];
   const batches = (["a", "b"] as const).map((value, i): WatchedBatch => {
-    const event = { kind: "put", key: "key/0", value, created: i === 0, cause: undefined, prevValue: i === 0 ? undefined : "a" } as const;
+    const event = {
+      kind: "put",
+      key: "key/0",
+      value,
+      created: i === 0,
+      cause: undefined,
+      prevValue: i === 0 ? undefined : "a",
+    } as const;
     return { kind: "events", revision: i === 0 ? 2 : 7, events: [event], more: false };
   });
   const watch = {
@@ -67,7 +74,10 @@ function draft(): Draft {
     attachedAt: 35,
     revokedAt: Number.POSITIVE_INFINITY,
   };
-  return { history: { operations, watches: [{ ...watch, batches, compactRevision: undefined, isLive: true }], leases: [lease] }, changes };
+  return {
+    history: { operations, watches: [{ ...watch, batches, compactRevision: undefined, isLive: true }], leases: [lease] },
+    changes,
+  };
 }
 
 const check = ({ history, changes }: Draft): void => checkHistory(history, changes as readonly DataChange[]);

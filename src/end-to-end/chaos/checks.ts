@@ -20,7 +20,10 @@ export function checkHistory({ operations, watches, leases }: History, changes: 
   const model = new DataModel();
   for (const change of changes) model.apply(change);
   checkLinearizability(operations, model);
-  checkKeys(operations, { skip: (key) => [TXN_PREFIX, LOCKS, LEASED].some((prefix) => key.startsWith(prefix)), stepsMax: STEPS_MAX });
+  checkKeys(operations, {
+    skip: (key) => [TXN_PREFIX, LOCKS, LEASED].some((prefix) => key.startsWith(prefix)),
+    stepsMax: STEPS_MAX,
+  });
   checkAccounts(model, TOTAL);
   checkLists(operations, changes);
   checkTokens(leases, changes);
@@ -64,7 +67,8 @@ function checkTokens(leases: readonly LeaseRecord[], changes: readonly DataChang
       locks.set(name, lock);
       if (key.endsWith("/register")) {
         const token = tokens.get(value.split(":", 1)[0]!) ?? 0;
-        if (token !== lock.token) throw new CheckFailure("locks", `token ${token} writes at revision ${revision} without ${name}`);
+        if (token !== lock.token)
+          throw new CheckFailure("locks", `token ${token} writes at revision ${revision} without ${name}`);
       } else if (kind === "put") {
         // A holder that got no answer has no record, and has never relied on the lock.
         const { attachedAt = Number.POSITIVE_INFINITY, heldAt = 0 } = records.get(value) ?? {};
@@ -114,7 +118,8 @@ function checkLeases(
   const appliedAt = new Float64Array(last + 2).fill(Number.POSITIVE_INFINITY);
   for (const { outcome, revision, end } of operations)
     if (outcome === "ok" && revision !== undefined) appliedAt[revision] = Math.min(appliedAt[revision]!, end);
-  for (let revision = last; revision > 0; revision--) appliedAt[revision] = Math.min(appliedAt[revision]!, appliedAt[revision + 1]!);
+  for (let revision = last; revision > 0; revision--)
+    appliedAt[revision] = Math.min(appliedAt[revision]!, appliedAt[revision + 1]!);
   const values = new Map<string, string>();
   const ends = new Map<string, { readonly revision: number; readonly cause: string }>();
   for (const { revision, events } of changes) {
@@ -126,7 +131,10 @@ function checkLeases(
   for (const lease of leases) {
     const end = ends.get(lease.value);
     const fail = (finding: string): never => {
-      throw new CheckFailure("leases", `${finding}: ${JSON.stringify({ ...lease, ...end, appliedAt: appliedAt[end?.revision ?? 0] })}`);
+      throw new CheckFailure(
+        "leases",
+        `${finding}: ${JSON.stringify({ ...lease, ...end, appliedAt: appliedAt[end?.revision ?? 0] })}`,
+      );
     };
     if (end === undefined) {
       fail("a lease has not ended although nobody renews it");
@@ -135,6 +143,7 @@ function checkLeases(
     const endedAt = appliedAt[end.revision]!;
     if (endedAt < lease.heldAt) fail("a lease had ended while its holder relied on it");
     if (end.cause === "revocation" && lease.revokedAt > endedAt) fail("a lease was revoked before anybody had asked for it");
-    if (end.cause === "expiry" && endedAt < lease.grantedAt + lease.ttlMs - ROUNDING_MS) fail("a lease has expired before its time");
+    if (end.cause === "expiry" && endedAt < lease.grantedAt + lease.ttlMs - ROUNDING_MS)
+      fail("a lease has expired before its time");
   }
 }

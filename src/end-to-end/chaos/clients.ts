@@ -108,7 +108,11 @@ export class ChaosClients {
   /** Opens the accounts, and writes data so that a snapshot takes a while. */
   async prepare(megabytes: number): Promise<void> {
     const puts = Array.from({ length: ACCOUNT_COUNT }, () => balance(OPENED_WITH, this.#unique("open")));
-    await this.#txn("open", { success: puts.map((value, i) => ({ put: `${ACCOUNTS}${i}`, value })) }, { prefix: TXN_PREFIX, puts });
+    await this.#txn(
+      "open",
+      { success: puts.map((value, i) => ({ put: `${ACCOUNTS}${i}`, value })) },
+      { prefix: TXN_PREFIX, puts },
+    );
     for (let i = 0; i < megabytes; i++) {
       const value = this.#unique("large").padEnd(1_000_000, ".");
       await this.call("large", { kind: "put", key: `large/${i}`, value, ttlMs: undefined });
@@ -146,15 +150,21 @@ export class ChaosClients {
   async call(
     client: string,
     body: OperationBody,
-    { consistency = "linearizable", member }: { readonly consistency?: Consistency; readonly member?: ChaosMember | undefined } = {},
+    {
+      consistency = "linearizable",
+      member,
+    }: { readonly consistency?: Consistency; readonly member?: ChaosMember | undefined } = {},
   ): Promise<Operation> {
     const asked = member ?? (await this.#anyMember());
     const { node } = asked;
     const isThroughPort = member === undefined && isForEtcdPort(body) && this.#random.chance(0.5);
     const who = { client: isThroughPort ? `${client} (etcd)` : client, node: `${asked.name}/${node?.pid}`, body, consistency };
     return recordCall(this.history.operations, who, async () => {
-      if (node === undefined) throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${asked.name} does not run` });
-      return isThroughPort ? this.#port(asked).perform(body, consistency) : node.ask<Performed>({ kind: "perform", body, consistency });
+      if (node === undefined)
+        throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${asked.name} does not run` });
+      return isThroughPort
+        ? this.#port(asked).perform(body, consistency)
+        : node.ask<Performed>({ kind: "perform", body, consistency });
     });
   }
 
@@ -191,7 +201,12 @@ export class ChaosClients {
 
   /** Moves the log on, so that a member that was away for a few seconds needs a snapshot. */
   async #fill(name: string): Promise<void> {
-    await this.call(name, { kind: "put", key: "large/filler", value: this.#unique(name).padEnd(FILL_BYTES, "."), ttlMs: undefined });
+    await this.call(name, {
+      kind: "put",
+      key: "large/filler",
+      value: this.#unique(name).padEnd(FILL_BYTES, "."),
+      ttlMs: undefined,
+    });
     await sleep(FILL_EVERY_MS);
   }
 
@@ -204,7 +219,8 @@ export class ChaosClients {
     else if (draw < 4) await this.call(name, { kind: "delete", key });
     else if (draw < 6) {
       const seen = await this.#get(name, key, consistency);
-      if (seen !== undefined) await this.call(name, { kind: "compareAndSwap", key, expected: seen.value, value: this.#unique(name) });
+      if (seen !== undefined)
+        await this.call(name, { kind: "compareAndSwap", key, expected: seen.value, value: this.#unique(name) });
     } else if (draw < 7) await this.call(name, { kind: "range", prefix: "key/", limit: 0 }, { consistency });
     else await this.#get(name, key, consistency);
   }

@@ -62,7 +62,8 @@ export class EtcdPort {
       case "compareAndSwap": {
         const key = bytes(body.key);
         // The version of a missing key is 0.
-        const compare = body.expected === undefined ? { key, target: 0, version: 0 } : { key, target: 3, value: bytes(body.expected) };
+        const compare =
+          body.expected === undefined ? { key, target: 0, version: 0 } : { key, target: 3, value: bytes(body.expected) };
         const success = [{ request_put: { key, value: bytes(body.value) } }];
         return { swapped: (await client.call(KV, "Txn", { compare: [compare], success }, options)).succeeded };
       }
@@ -73,7 +74,12 @@ export class EtcdPort {
       }
       case "range": {
         // The prefix ends with "/", and "0" is the next character.
-        const range = { key: bytes(body.prefix), range_end: bytes(`${body.prefix.slice(0, -1)}0`), limit: body.limit, serializable };
+        const range = {
+          key: bytes(body.prefix),
+          range_end: bytes(`${body.prefix.slice(0, -1)}0`),
+          limit: body.limit,
+          serializable,
+        };
         const { header, kvs, count } = await client.call(KV, "Range", range, options);
         return { revision: header!.revision, count, values: kvs.map((kv) => valueOf("", kv)) };
       }

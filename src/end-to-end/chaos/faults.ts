@@ -226,7 +226,9 @@ export class Faults {
 
   async #setLinks(fault: LinkFault, concerns: (from: string, to: string) => boolean, ms: number): Promise<boolean> {
     const names = this.#members.all.map(({ name }) => name);
-    const pairs = names.flatMap((from) => names.flatMap((to) => (from !== to && concerns(from, to) ? [[from, to] as const] : [])));
+    const pairs = names.flatMap((from) =>
+      names.flatMap((to) => (from !== to && concerns(from, to) ? [[from, to] as const] : [])),
+    );
     this.#note(`${fault.kind} from ${pairs.map((pair) => pair.join(" to ")).join(", ")}`);
     await this.#members.network.withFault(fault, pairs, () => this.#wait(ms));
     return pairs.length > 0;

@@ -91,7 +91,11 @@ function describeFaults(faults: readonly FaultRecord[]): string {
     kind.padEnd(24) + cells.map((cell) => String(cell).padStart(18)).join("");
   const lines = [...new Set(faults.map(({ kind }) => kind))].toSorted().map((kind) => {
     const own = faults.filter((fault) => fault.kind === kind);
-    return line(kind, [own.length, own.filter((fault) => fault.metChange).length, own.filter((fault) => fault.metSnapshot).length]);
+    return line(kind, [
+      own.length,
+      own.filter((fault) => fault.metChange).length,
+      own.filter((fault) => fault.metSnapshot).length,
+    ]);
   });
   return [line("fault", ["times", "with a change", "with a snapshot"]), ...lines].join("\n");
 }

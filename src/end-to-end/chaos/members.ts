@@ -200,7 +200,8 @@ export class ChaosMember {
     if (status === undefined || node !== this.node) return undefined;
     this.status = status;
     const { failure } = status;
-    if (failure !== undefined && !this.#mayFail) this.#all.onFinding(`${this.name} has stopped: ${failure.code} ${failure.message}`);
+    if (failure !== undefined && !this.#mayFail)
+      this.#all.onFinding(`${this.name} has stopped: ${failure.code} ${failure.message}`);
     return status;
   }
 }

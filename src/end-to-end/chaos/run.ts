@@ -113,7 +113,8 @@ class Run {
     clients.start();
     const faults = new Faults(members, { random: this.#random.split("faults"), note: this.note });
     faults.begin();
-    for (const until = performance.now() + seconds * 1_000; performance.now() < until && this.#findings.length === 0;) await sleep(LOOK_MS);
+    for (const until = performance.now() + seconds * 1_000; performance.now() < until && this.#findings.length === 0;)
+      await sleep(LOOK_MS);
     await faults.end();
     this.note("all faults are over");
     await this.#recover(members);
@@ -190,7 +191,8 @@ class Run {
       return revision;
     });
     const late = await clients.finishWatches(revision, RECOVERY_MS);
-    if (late.length > 0) throw new CheckFailure("watch", `${late.map(({ watcher }) => watcher).join(", ")} did not get everything in time`);
+    if (late.length > 0)
+      throw new CheckFailure("watch", `${late.map(({ watcher }) => watcher).join(", ")} did not get everything in time`);
     const nodes = members.wanted.flatMap(({ name, node }) => (node === undefined ? [] : [{ name, node }]));
     const hashes = new Map<string, number>();
     for (const { name, node } of nodes) {

@@ -128,7 +128,14 @@ function leaseCommands(): { readonly commands: Uint8Array; readonly results: Uin
 const txnExample: TxnCommand = {
   compare: [
     { where: bytes("k"), target: "version", result: "greater", number: 0, value: bytes(""), lease: undefined },
-    { where: { start: bytes("a"), end: undefined }, target: "value", result: "equal", number: 0, value: bytes("v"), lease: undefined },
+    {
+      where: { start: bytes("a"), end: undefined },
+      target: "value",
+      result: "equal",
+      number: 0,
+      value: bytes("v"),
+      lease: undefined,
+    },
   ],
   success: [
     {
@@ -229,10 +236,18 @@ function commandEntry(): Entry {
 }
 
 function machine(history = { revisionsMax: 100, bytesMax: 1_000_000 }): KvMachine {
-  return new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), history, applied: { index: 7, term: 3, clockMs: 1000 } });
+  return new KvMachine({
+    table: createTable({ hashSeed: { low: 1, high: 2 } }),
+    history,
+    applied: { index: 7, term: 3, clockMs: 1000 },
+  });
 }
 
-function apply(kv: KvMachine, entry: { readonly index: number; readonly clockMs: number }, add: (batch: CommandBatch) => void): Uint8Array {
+function apply(
+  kv: KvMachine,
+  entry: { readonly index: number; readonly clockMs: number },
+  add: (batch: CommandBatch) => void,
+): Uint8Array {
   const batch = new CommandBatch();
   add(batch);
   const { count } = batch;
@@ -393,7 +408,10 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["ping", PING_BODY],
     ["pong", PONG_BODY],
     ...messages().map((message): [string, Uint8Array] => [message.kind, concatenate(encodeRaftMessage(message))]),
-    ["forward", concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true, isApart: false }))],
+    [
+      "forward",
+      concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true, isApart: false })),
+    ],
     ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isApart: false, next: 2 }))],
     ["announce", concatenate(encodeAnnounce(["http://a:1", "http://b:2"]))],
     ["move leader", concatenate(encodeMoveLeader({ term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B }))],

@@ -28,7 +28,12 @@ interface Ended {
   readonly output: string;
 }
 
-export function run(directory: string, command: string, args: readonly string[], env: Readonly<Record<string, string>> = {}): Ended {
+export function run(
+  directory: string,
+  command: string,
+  args: readonly string[],
+  env: Readonly<Record<string, string>> = {},
+): Ended {
   const { status, stdout, stderr, error } = spawnSync(command, args, {
     cwd: directory,
     env: { ...process.env, ...env },

@@ -54,13 +54,23 @@ export function readCommands(entry: Entry): EntryCommands {
   const header = readBatchHeader(payload);
   if (header === undefined) {
     // Skipping the entry would make this member differ from those that understand it.
-    throw new EngineError("INCOMPATIBLE", `entry ${entry.index} holds a batch that this version does not know: update this member`, {
-      what: "batch version",
-      found: String(payload[0]),
-      supported: String(BATCH_VERSION),
-    });
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `entry ${entry.index} holds a batch that this version does not know: update this member`,
+      {
+        what: "batch version",
+        found: String(payload[0]),
+        supported: String(BATCH_VERSION),
+      },
+    );
   }
-  return { header, commands: payload.subarray(BATCH_HEADER_BYTES), count: header.commands, session: header.session, featureLevel };
+  return {
+    header,
+    commands: payload.subarray(BATCH_HEADER_BYTES),
+    count: header.commands,
+    session: header.session,
+    featureLevel,
+  };
 }
 
 export class Applier implements TurnPart {

@@ -21,7 +21,10 @@ const MEMBER = "00000000000000aa";
  */
 class Member {
   now = 0;
-  kv: KvMachine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), applied: { index: 1, term: 1, clockMs: 0 } });
+  kv: KvMachine = new KvMachine({
+    table: createTable({ hashSeed: { low: 1, high: 2 } }),
+    applied: { index: 1, term: 1, clockMs: 0 },
+  });
   readonly answers: Map<number, ResultReader> = new Map();
   readonly failures: EngineError[] = [];
   /** The session numbers of each proposed batch. */
@@ -32,7 +35,9 @@ class Member {
   #seen: number;
 
   constructor({ withSession = true } = {}) {
-    const base = foundingMeta([{ id: MEMBER, name: "a", peerAddress: "", clientAddresses: [], incarnation: "1", promotable: false }]);
+    const base = foundingMeta([
+      { id: MEMBER, name: "a", peerAddress: "", clientAddresses: [], incarnation: "1", promotable: false },
+    ]);
     this.raft = new Raft({
       id: MEMBER,
       recovered: {
@@ -109,7 +114,10 @@ class Member {
       const header = entry.kind === "command" ? readBatchHeader(payload) : undefined;
       const { index, term } = entry;
       const commands = header === undefined ? undefined : payload.subarray(BATCH_HEADER_BYTES);
-      this.kv.begin({ index, term, clockMs, featureLevel: 1, commands, count: header?.commands ?? 0, session: header?.session }, true);
+      this.kv.begin(
+        { index, term, clockMs, featureLevel: 1, commands, count: header?.commands ?? 0, session: header?.session },
+        true,
+      );
       while (!this.kv.step(100));
       const results = this.kv.results();
       const call = header === undefined || !isTold ? undefined : this.proposals.callOf(header);

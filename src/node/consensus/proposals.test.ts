@@ -32,7 +32,16 @@ function leading(uncommittedBytesMax?: number): Raft {
 /** Returns a member that follows the other one. */
 function following(): Raft {
   const raft = recovered([LEADER, FOLLOWER]);
-  raft.step({ kind: "Heartbeat", from: FOLLOWER, to: LEADER, term: 2, commitIndex: 1, leaderCommitIndex: 1, round: 1, clockMs: 1 });
+  raft.step({
+    kind: "Heartbeat",
+    from: FOLLOWER,
+    to: LEADER,
+    term: 2,
+    commitIndex: 1,
+    leaderCommitIndex: 1,
+    round: 1,
+    clockMs: 1,
+  });
   assert.equal(raft.leader, FOLLOWER);
   return raft;
 }

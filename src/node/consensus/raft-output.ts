@@ -44,7 +44,15 @@ export class RaftOutput implements TurnPart {
   #began: number[] = [];
   #heldMessages: Message[] = [];
 
-  constructor({ context, reads, snapshots }: { readonly context: NodeContext; readonly reads: Reads; readonly snapshots: Snapshots }) {
+  constructor({
+    context,
+    reads,
+    snapshots,
+  }: {
+    readonly context: NodeContext;
+    readonly reads: Reads;
+    readonly snapshots: Snapshots;
+  }) {
     this.#context = context;
     this.#reads = reads;
     this.#snapshots = snapshots;

@@ -79,7 +79,10 @@ export interface StateHost {
   featureLevel(): number;
 }
 
-export type ReadCall = Pick<ToNode & { readonly kind: "read" }, "call" | "consistency" | "minRevision" | "stalenessMsMax" | "timeoutMs">;
+export type ReadCall = Pick<
+  ToNode & { readonly kind: "read" },
+  "call" | "consistency" | "minRevision" | "stalenessMsMax" | "timeoutMs"
+>;
 
 export interface ReplicatedState extends PendingCalls {
   /** False while the state is being restored. Then nothing is applied. */

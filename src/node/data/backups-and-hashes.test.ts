@@ -17,7 +17,14 @@ function put(machine: KvMachine, count: number): void {
   const batch = new CommandBatch();
   for (let i = 0; i < count; i++) batch.put(bytes(`k${i}`), new Uint8Array(1_000));
   machine.begin(
-    { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
+    {
+      index: machine.appliedIndex + 1,
+      term: 1,
+      clockMs: 0,
+      featureLevel: 1,
+      commands: batch.finish().subarray(BATCH_PREFIX_BYTES),
+      count,
+    },
     false,
   );
 }

@@ -211,7 +211,10 @@ export class MaintenanceCalls {
       const timeoutMs = BACKUP_IDLE_MS;
       this.#fail(
         call.call,
-        new EngineError("TIMEOUT", `the backup was not read for ${timeoutMs} ms and was given up`, { timeoutMs, waitedFor: "queue" }),
+        new EngineError("TIMEOUT", `the backup was not read for ${timeoutMs} ms and was given up`, {
+          timeoutMs,
+          waitedFor: "queue",
+        }),
       );
       return;
     }
@@ -222,7 +225,13 @@ export class MaintenanceCalls {
     const ended = this.#now();
     this.#pausedUntil = ended + Math.min(PAUSE_MS_MAX, (ended - began) * PAUSE_FACTOR);
     if (bytes === undefined) backup.isOver = true;
-    this.#post({ kind: "backup", call: call.call, description: undefined, bytes: bytes ?? new Uint8Array(0), last: bytes === undefined });
+    this.#post({
+      kind: "backup",
+      call: call.call,
+      description: undefined,
+      bytes: bytes ?? new Uint8Array(0),
+      last: bytes === undefined,
+    });
   }
 
   /**
@@ -274,7 +283,10 @@ export class MaintenanceCalls {
   }
 
   #refuse(call: CallId, limit: string, max: number): void {
-    this.#fail(call, new EngineError("OVERLOADED", `this node is at work on ${max} ${limit} already`, { limit, max, retryAfterMs: 1_000 }));
+    this.#fail(
+      call,
+      new EngineError("OVERLOADED", `this node is at work on ${max} ${limit} already`, { limit, max, retryAfterMs: 1_000 }),
+    );
   }
 
   #fail(call: CallId, error: EngineError): void {

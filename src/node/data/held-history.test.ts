@@ -20,7 +20,14 @@ function apply(machine: KvMachine, fill: (batch: CommandBatch) => void, count: n
   const batch = new CommandBatch();
   fill(batch);
   machine.begin(
-    { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
+    {
+      index: machine.appliedIndex + 1,
+      term: 1,
+      clockMs: 0,
+      featureLevel: 1,
+      commands: batch.finish().subarray(BATCH_PREFIX_BYTES),
+      count,
+    },
     false,
   );
   while (!machine.step(100));

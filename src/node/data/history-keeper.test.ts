@@ -85,7 +85,12 @@ test("a keeper that does not know the age of the history keeps it as long as if 
 test("changed bounds are proposed at once, and history without bounds is kept for ever", () => {
   const machine = create();
   put(machine, 0, 100);
-  const all = { ms: Number.POSITIVE_INFINITY, revisionsMin: 0, revisionsMax: Number.MAX_SAFE_INTEGER, bytesMax: Number.MAX_SAFE_INTEGER };
+  const all = {
+    ms: Number.POSITIVE_INFINITY,
+    revisionsMin: 0,
+    revisionsMax: Number.MAX_SAFE_INTEGER,
+    bytesMax: Number.MAX_SAFE_INTEGER,
+  };
   const keeper = new HistoryKeeper(all, machine);
   assert.equal(keeper.keepsAll, true);
   const batch = keeper.upkeep(machine, 0);
@@ -115,7 +120,8 @@ test("all members of a cluster compact the same history by its age, even if the 
       continue;
     }
     await leader.put("k", String(i));
-    if (i === 19) assert.equal((await leader.get("k", { revision: first.revision }))?.text(), "0", "this revision is not yet too old");
+    if (i === 19)
+      assert.equal((await leader.get("k", { revision: first.revision }))?.text(), "0", "this revision is not yet too old");
   }
   await cluster.settle();
   const { revision } = (await leader.get("k"))! && (await leader.range({ all: true }));

@@ -107,7 +107,13 @@ export class KvState implements ReplicatedState {
     this.#watching = new NodeWatches(machine.kv, (message) => host.post(message), watchPartEvents);
     this.#ranges = new Ranges(machine.kv, (message) => host.post(message), { answerBytesMax, turnRecordsMax });
     const post = (message: FromNode): void => host.post(message);
-    this.#leases = new LeaseReads({ machine: machine.kv, now: () => clock.now(), clockMs: () => host.leaseClock(), post, answerBytesMax });
+    this.#leases = new LeaseReads({
+      machine: machine.kv,
+      now: () => clock.now(),
+      clockMs: () => host.leaseClock(),
+      post,
+      answerBytesMax,
+    });
     this.#keeper = new Keeper({ clock, write: (write) => host.write(write), post });
     this.#maintenance = new MaintenanceCalls({
       machine: machine.kv,
@@ -340,8 +346,10 @@ export class KvState implements ReplicatedState {
   #watch(call: ToNode & { readonly kind: "watch" }, now: number): void {
     const { max } = this.#watchers;
     const count = this.#watching.count + this.#earlyWatches.length;
-    if (this.#watchers.isDue(count + 1)) this.#host.log("warn", "this node is near its limit of watches", { count: count + 1, max });
-    if (count >= max) return this.#refuseWatch(call.call, `this node already serves ${max} watches`, { limit: "watchersMax", max });
+    if (this.#watchers.isDue(count + 1))
+      this.#host.log("warn", "this node is near its limit of watches", { count: count + 1, max });
+    if (count >= max)
+      return this.#refuseWatch(call.call, `this node already serves ${max} watches`, { limit: "watchersMax", max });
     const bytes = boundBytes(call.interval);
     const bytesMax = Math.max(WATCHED_BYTES_MIN, max * WATCHED_BYTES);
     if (this.#watching.keyBytes + this.#earlyBytes + bytes > bytesMax) {

@@ -270,7 +270,11 @@ test("the time of a suspension is subtracted from a lease, whichever clock shows
   assert.equal(slot.remainingMs({ now: 2_000, elapsed: 5_001_000 }), 8_000);
   assert.equal(Math.round(slot.remainingMs({ now: 2_000, elapsed: 5_007_000 })), 2_001);
   assert.equal(slot.remainingMs({ now: 2_000, elapsed: 5_100_000 }), 0);
-  assert.equal(slot.remainingMs({ now: 2_000, elapsed: 4_000_000 }), 8_000, "a wall clock that was set back does not prolong the lease");
+  assert.equal(
+    slot.remainingMs({ now: 2_000, elapsed: 4_000_000 }),
+    8_000,
+    "a wall clock that was set back does not prolong the lease",
+  );
   // Another holder of the same memory sees the same. A later renewal counts from the time at which
   // it was sent.
   const other = new HeldSlot(slot.buffer);

@@ -132,7 +132,10 @@ export class LeaseReads {
   #timeOut({ call, reading }: Waiting): void {
     reading?.cancel();
     const { timeoutMs } = call;
-    this.#fail(call.call, new EngineError("TIMEOUT", `the lease was not read within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }));
+    this.#fail(
+      call.call,
+      new EngineError("TIMEOUT", `the lease was not read within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
+    );
   }
 
   #fail(call: CallId, error: EngineError): void {

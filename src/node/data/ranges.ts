@@ -128,7 +128,8 @@ export class Ranges {
   #answer(call: PointsCall): void {
     const { reads, count, revision } = call;
     const bytesMax = revision === 0 ? Math.max(this.#unread.roomFor(call.call), POINTS_BYTES_MIN) : this.#answerBytesMax;
-    const answers = revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
+    const answers =
+      revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
     if (!(answers instanceof Uint8Array)) return this.#fail(call.call, readRefusal(answers, revision));
     this.#unread.sent(call.call, answers.length);
     // Keys of one revision are answered together or not at all.

@@ -22,10 +22,18 @@ test("every frame is decoded as it was encoded", () => {
   const addresses = fc.array(fc.webUrl().filter(isClientAddress), { maxLength: 16 });
   fc.assert(fc.property(addresses, (list) => assert.deepEqual(decodeAnnounce(join(encodeAnnounce(list))), list)));
   const plain = { noNullPrototype: true };
-  const moves = fc.record({ bootId: fc.nat(2 ** 31), term: number, request: number, to: fc.option(memberId, { nil: undefined }) }, plain);
+  const moves = fc.record(
+    { bootId: fc.nat(2 ** 31), term: number, request: number, to: fc.option(memberId, { nil: undefined }) },
+    plain,
+  );
   fc.assert(fc.property(moves, (move) => assert.deepEqual(decodeMoveLeader(join(encodeMoveLeader(move))), move)));
-  const answers = fc.record({ bootId: fc.nat(2 ** 31), term: number, request: number, outcome: fc.constantFrom(...MOVE_OUTCOMES) }, plain);
-  fc.assert(fc.property(answers, (answer) => assert.deepEqual(decodeMoveLeaderAnswer(join(encodeMoveLeaderAnswer(answer))), answer)));
+  const answers = fc.record(
+    { bootId: fc.nat(2 ** 31), term: number, request: number, outcome: fc.constantFrom(...MOVE_OUTCOMES) },
+    plain,
+  );
+  fc.assert(
+    fc.property(answers, (answer) => assert.deepEqual(decodeMoveLeaderAnswer(join(encodeMoveLeaderAnswer(answer))), answer)),
+  );
   const disks = fc.record({ lacks: fc.constantFrom("nothing", "disk", "quota"), usedBytes: number }, plain);
   fc.assert(fc.property(disks, (disk) => assert.deepEqual(decodeFullDisk(join(encodeFullDisk(disk))), disk)));
 });

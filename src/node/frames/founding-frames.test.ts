@@ -46,7 +46,13 @@ test("whatever has a wrong shape is decoded to undefined, without an exception",
     { holds: "x" },
   ])
     assert.equal(decodeFoundingQuestion(encode({ ...question, ...wrong })), undefined, JSON.stringify(wrong));
-  for (const wrong of [{}, { kind: "lost" }, { kind: "active" }, { kind: "propose", clusterId: ID }, { kind: "new", clusterId: ID }])
+  for (const wrong of [
+    {},
+    { kind: "lost" },
+    { kind: "active" },
+    { kind: "propose", clusterId: ID },
+    { kind: "new", clusterId: ID },
+  ])
     assert.equal(decodeFoundingAnswer(encode(wrong)), undefined, JSON.stringify(wrong));
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {

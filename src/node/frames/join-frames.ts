@@ -57,7 +57,8 @@ export function encodeJoinQuestion(question: JoinQuestion): Uint8Array {
 export function decodeJoinQuestion(bytes: Uint8Array): JoinQuestion | undefined {
   const { record, state, replaces, lost, featureLevel } = decodeFields(bytes);
   const known = decodeRecord(record);
-  if (known === undefined || !isFeatureLevel(featureLevel) || !isLost(lost) || (state !== undefined && state !== "user")) return undefined;
+  if (known === undefined || !isFeatureLevel(featureLevel) || !isLost(lost) || (state !== undefined && state !== "user"))
+    return undefined;
   return { record: known, state, replaces: replaces === true, lost, featureLevel };
 }
 

@@ -29,7 +29,10 @@ test("malformed frames are ignored", () => {
   const garbage = fc.uint8Array({ maxLength: 100 });
   fc.assert(
     fc.property(garbage, (bytes) => {
-      assert.deepEqual([decodeDataHash(bytes), decodeRepaired(bytes), decodeStateWanted(bytes)], [undefined, undefined, undefined]);
+      assert.deepEqual(
+        [decodeDataHash(bytes), decodeRepaired(bytes), decodeStateWanted(bytes)],
+        [undefined, undefined, undefined],
+      );
     }),
   );
   const other = new TextEncoder().encode(`,${JSON.stringify({ version: 2, term: 1, round: 1, revision: 1, hash: 1 })}`);

@@ -57,7 +57,8 @@ export function encodeChangeMember({ bootId, request, change }: ChangeMemberFram
 export function decodeChangeMember(frame: Uint8Array): ChangeMemberFrame | undefined {
   const { bootId, request, what, id, by, peerAddress, promotable, featureLevel } = decode(frame);
   if (!isCount(bootId) || !isCount(request)) return undefined;
-  if (what === "finishUpgrade") return isFeatureLevel(featureLevel) ? { bootId, request, change: { what, featureLevel } } : undefined;
+  if (what === "finishUpgrade")
+    return isFeatureLevel(featureLevel) ? { bootId, request, change: { what, featureLevel } } : undefined;
   if (!isMemberId(id)) return undefined;
   if (what === "replace") return isMemberId(by) ? { bootId, request, change: { what, id, by } } : undefined;
   if (what === "add" && areDialable(peerAddress) && typeof promotable === "boolean")

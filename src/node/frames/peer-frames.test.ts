@@ -78,7 +78,8 @@ test("hostile bytes are decoded to undefined, without an exception", () => {
     }),
   );
   const whole = join(encodeSnapshotBegin({ term: 1, transfer: 2, meta }));
-  for (let length = 0; length < whole.byteLength; length++) assert.equal(decodeSnapshotBegin(whole.subarray(0, length)), undefined);
+  for (let length = 0; length < whole.byteLength; length++)
+    assert.equal(decodeSnapshotBegin(whole.subarray(0, length)), undefined);
   fc.assert(
     fc.property(fc.nat({ max: whole.byteLength - 1 }), fc.nat({ max: 255 }), (at, byte) => {
       const mutated = whole.slice();

@@ -178,8 +178,10 @@ export function checkMeta(value: unknown): SnapshotMeta | undefined {
     const record = member as Record<string, unknown>;
     const { id, name, peerAddress, clientAddresses, incarnation, promotable, isAdded } = record;
     if (isAdded !== undefined && isAdded !== true) return undefined;
-    if (!ids([id]) || !text(name) || !text(peerAddress) || !text(incarnation) || typeof promotable !== "boolean") return undefined;
-    if (!Array.isArray(clientAddresses) || clientAddresses.length > CLIENT_ADDRESSES_MAX || !clientAddresses.every(text)) return undefined;
+    if (!ids([id]) || !text(name) || !text(peerAddress) || !text(incarnation) || typeof promotable !== "boolean")
+      return undefined;
+    if (!Array.isArray(clientAddresses) || clientAddresses.length > CLIENT_ADDRESSES_MAX || !clientAddresses.every(text))
+      return undefined;
   }
   return {
     lastIncludedIndex,

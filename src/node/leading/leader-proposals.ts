@@ -34,7 +34,12 @@ export class LeaderProposals implements TurnPart {
   #proposeDue(raft: Raft): void {
     const { state } = this.#context;
     const due = state.nextDue();
-    if (due === undefined || due > raft.leaseClock() || raft.lastIndex > state.appliedIndex || this.#dueProposed === raft.lastIndex + 1)
+    if (
+      due === undefined ||
+      due > raft.leaseClock() ||
+      raft.lastIndex > state.appliedIndex ||
+      this.#dueProposed === raft.lastIndex + 1
+    )
       return;
     if (raft.propose(new Uint8Array(ENTRY_HEADER_BYTES), "empty") !== undefined) this.#dueProposed = raft.lastIndex;
   }

@@ -179,7 +179,8 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
 
   onAnswer(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
     const answer = decodeMoveLeaderAnswer(frame);
-    if (answer === undefined || answer.bootId !== this.#context.bootId || from !== raft.leader || answer.term !== raft.term) return;
+    if (answer === undefined || answer.bootId !== this.#context.bootId || from !== raft.leader || answer.term !== raft.term)
+      return;
     const move = this.#moves.get(answer.request);
     // The first answer counts. The others are repetitions.
     if (move === undefined || move.askedTerm !== answer.term || move.giveUpAt !== Number.POSITIVE_INFINITY) return;
@@ -251,6 +252,8 @@ function reasonOf(outcome: MoveOutcome, to: MemberId | undefined): string {
 function tooLate({ to, timeoutMs, wasAsked, giveUpAt, deadline }: Move): EngineError {
   const who = to === undefined ? "no other member" : `member ${to}`;
   const message =
-    giveUpAt < deadline ? `${who} did not take over when it was told to; it may do so yet` : `${who} did not lead within ${timeoutMs} ms`;
+    giveUpAt < deadline
+      ? `${who} did not take over when it was told to; it may do so yet`
+      : `${who} did not lead within ${timeoutMs} ms`;
   return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" }, { mayHaveApplied: wasAsked });
 }

@@ -13,7 +13,11 @@ const NAMES = ["n1", "n2", "n3"];
 const SOON = { timeout: 60_000 };
 
 test("a member that hears of a new member only by a snapshot connects to it", SOON, async (t) => {
-  const cluster = await LocalCluster.create(NAMES, { electionTimeoutMs: 1_000, snapshotLogBytesMin: 1 << 16, logSegmentBytes: 1 << 16 });
+  const cluster = await LocalCluster.create(NAMES, {
+    electionTimeoutMs: 1_000,
+    snapshotLogBytesMin: 1 << 16,
+    logSegmentBytes: 1 << 16,
+  });
   t.after(() => cluster.end());
   await Promise.all((await cluster.openAll()).map((engine) => engine.waitReady()));
   const n1 = cluster.engines.get("n1")!;

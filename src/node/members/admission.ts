@@ -123,7 +123,8 @@ export class Admission implements TurnPart {
   }
 
   #outsidersOf({ leader, configuration }: Raft): readonly PeerAddress[] {
-    const isOutside = (id: MemberId): boolean => configuration.members.every((member) => member.id !== id || member.incarnation === "");
+    const isOutside = (id: MemberId): boolean =>
+      configuration.members.every((member) => member.id !== id || member.incarnation === "");
     return [...this.#outsiders]
       .filter(([id]) => (leader === undefined || leader === id) && isOutside(id))
       .map(([id, address]) => ({ id, address }));

@@ -100,7 +100,8 @@ export class MemberAddresses implements TurnPart {
 
   /** On the leader, whatever it waits for brings a turn by itself. */
   deadline(raft: Raft): number {
-    if (this.#own === undefined || raft.configuration === this.#agreed || this.#context.phase !== "open") return Number.POSITIVE_INFINITY;
+    if (this.#own === undefined || raft.configuration === this.#agreed || this.#context.phase !== "open")
+      return Number.POSITIVE_INFINITY;
     if (raft.role === "leader" || raft.leader === undefined) return Number.POSITIVE_INFINITY;
     return this.#toldTerm === raft.term ? this.#tellAt : 0;
   }

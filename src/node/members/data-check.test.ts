@@ -33,7 +33,13 @@ test("a member that is alone since a check began keeps no history for it", () =>
     });
   write();
   const environment = { clock: { now: () => 0 } };
-  const context = { state: { kv, revision: kv.revision }, environment, options: { dataCheckMs: 10 }, identity: {}, send: () => true };
+  const context = {
+    state: { kv, revision: kv.revision },
+    environment,
+    options: { dataCheckMs: 10 },
+    identity: {},
+    send: () => true,
+  };
   const check = new DataCheck(context as unknown as NodeContext, { onJudged: () => {}, isReceiving: () => false });
   for (const now of [0, 10]) check.poll(leaderOf("a", "b"), now);
   const free = (): void => {

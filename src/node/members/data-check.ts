@@ -171,7 +171,8 @@ export class DataCheck implements TurnPart {
     const hasMajority = (hash: number): boolean =>
       tally(raft.configuration, (id) => (this.#told.has(id) ? this.#told.get(id) === hash : undefined)) === "won";
     const right = [...new Set(this.#told.values())].find(hasMajority);
-    if (right !== undefined) this.#noteWrong([...this.#told].flatMap(([id, hash]) => (id === raft.id || hash === right ? [] : [id])));
+    if (right !== undefined)
+      this.#noteWrong([...this.#told].flatMap(([id, hash]) => (id === raft.id || hash === right ? [] : [id])));
     const own = this.#told.get(raft.id);
     if (own === undefined) return;
     const fields = { name: identity.name, revision: this.#round.revision, hash: own };

@@ -66,7 +66,8 @@ export class Enrolment implements NodePart {
    * others and was given no founding list.
    */
   reportAlone(): void {
-    if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined) return this.#parts.report.onFounded();
+    if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined)
+      return this.#parts.report.onFounded();
     const { name, clusterId: cluster } = this.#context.identity;
     const message =
       "a new cluster of this node alone was founded, since `peer` was given without `bootstrap`: nobody else is a member of it";
@@ -151,7 +152,8 @@ export class Enrolment implements NodePart {
 
   #startJoining(): void {
     if (this.#context.identity.removedFrom !== undefined) {
-      const message = "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";
+      const message =
+        "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";
       this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#context.identity.name } });
     }
     this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, founding }) => {

@@ -65,7 +65,8 @@ export class FeatureLevels implements TurnPart {
   /** Notes what a member has said in a hello that was accepted. */
   onHello({ memberId, featureLevel: level }: Hello): void {
     this.#refusedAt.delete(memberId);
-    if (this.#known.get(memberId)?.level !== level) this.#known.set(memberId, { level, since: this.#context.environment.clock.now() });
+    if (this.#known.get(memberId)?.level !== level)
+      this.#known.set(memberId, { level, since: this.#context.environment.clock.now() });
   }
 
   /**

@@ -56,7 +56,9 @@ export class FoundingReport {
   /** Another member has another cluster than this one, or waits for another one. */
   onOtherCluster(name: string, reason: string): void {
     const isFounded = this.#context.raft !== undefined;
-    const message = isFounded ? "a member of another cluster was met" : "another member was given another founding list or another backup";
+    const message = isFounded
+      ? "a member of another cluster was met"
+      : "another member was given another founding list or another backup";
     this.#warnOnce(message, name, reason);
   }
 

@@ -5,7 +5,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Identity } from "../context/node-context.ts";
-import { decodeFoundingQuestion, encodeFoundingAnswer, type FoundingAnswer, type FoundingQuestion } from "../frames/founding-frames.ts";
+import {
+  decodeFoundingQuestion,
+  encodeFoundingAnswer,
+  type FoundingAnswer,
+  type FoundingQuestion,
+} from "../frames/founding-frames.ts";
 import { Founding } from "./founding.ts";
 import { newIdentity } from "./identity.ts";
 
@@ -88,7 +93,8 @@ class Member {
 }
 
 const identityOf = (name: string): Identity => newIdentity({ name, bootstrap }, random);
-const openAll = (): [Member, Member, Member] => ["a", "b", "c"].map((name) => new Member(identityOf(name))) as [Member, Member, Member];
+const openAll = (): [Member, Member, Member] =>
+  ["a", "b", "c"].map((name) => new Member(identityOf(name))) as [Member, Member, Member];
 
 /** Carries questions and answers, and syncs the disks, until all members are active. */
 async function settle(...members: readonly Member[]): Promise<void> {
@@ -98,7 +104,9 @@ async function settle(...members: readonly Member[]): Promise<void> {
         const other = members.find(({ identity }) => identity.name === to);
         const { clusterId = "" } = other?.identity ?? {};
         if (other?.isActive === true)
-          answer(question.holds === clusterId ? { kind: "active", clusterId } : { kind: "lost", reason: "it is lost", isLed: false });
+          answer(
+            question.holds === clusterId ? { kind: "active", clusterId } : { kind: "lost", reason: "it is lost", isLed: false },
+          );
         else answer(other?.founding.answer(question));
       }
       // oxlint-disable-next-line no-await-in-loop -- one disk after the other
@@ -256,7 +264,10 @@ test("members with another list, another state machine or another backup refuse 
   ];
   for (const [identity, waitsFor] of others) {
     const { question } = new Member(identity).asked[0]!;
-    assert.deepEqual(a.founding.answer(question), { kind: "other", reason: "it waits for a cluster founded as a=a:1, b=b:1, c=c:1" });
+    assert.deepEqual(a.founding.answer(question), {
+      kind: "other",
+      reason: "it waits for a cluster founded as a=a:1, b=b:1, c=c:1",
+    });
     assert.equal(a.reports.pop(), `b: it waits for ${waitsFor}`);
   }
 });

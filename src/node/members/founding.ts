@@ -41,7 +41,12 @@ import { asEngineError, type EngineError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { Identity, NodeContext, RestoredBackup } from "../context/node-context.ts";
-import { decodeFoundingAnswer, encodeFoundingQuestion, type FoundingAnswer, type FoundingQuestion } from "../frames/founding-frames.ts";
+import {
+  decodeFoundingAnswer,
+  encodeFoundingQuestion,
+  type FoundingAnswer,
+  type FoundingQuestion,
+} from "../frames/founding-frames.ts";
 import { foundingMembers, foundingText, listDigest } from "./founding-list.ts";
 import type { LostDisks } from "./lost-disks.ts";
 
@@ -93,7 +98,14 @@ export function foundingMeta(
     lastIncludedIndex: restored?.index ?? 1,
     lastIncludedTerm: 1,
     clockMs: restored?.clockMs ?? 0,
-    configuration: { incoming: sorted.map(({ id }) => id), outgoing: [], learners: [], learnersNext: [], members: sorted, featureLevel },
+    configuration: {
+      incoming: sorted.map(({ id }) => id),
+      outgoing: [],
+      learners: [],
+      learnersNext: [],
+      members: sorted,
+      featureLevel,
+    },
   };
 }
 
@@ -196,7 +208,10 @@ export class Founding {
     const other = this.#others.find(({ name }) => name === member.name);
     if (other === undefined || question.list !== own.list || question.backup !== own.backup) {
       this.#options.onOther(member.name, `it waits for ${question.waitsFor}`);
-      return { kind: "other", reason: member.name === own.member.name ? `this is ${member.name} itself` : `it waits for ${own.waitsFor}` };
+      return {
+        kind: "other",
+        reason: member.name === own.member.name ? `this is ${member.name} itself` : `it waits for ${own.waitsFor}`,
+      };
     }
     const isNews = other.said?.member.incarnation !== member.incarnation || other.said.holds !== question.holds;
     other.said = question;
@@ -343,7 +358,11 @@ export class Founding {
 /**
  * Answers a member that waits for its cluster, while this one has a cluster or is about to join one.
  */
-export function answerWaiting(context: NodeContext, lostDisks: LostDisks, { member, list, holds }: FoundingQuestion): FoundingAnswer {
+export function answerWaiting(
+  context: NodeContext,
+  lostDisks: LostDisks,
+  { member, list, holds }: FoundingQuestion,
+): FoundingAnswer {
   const { identity, options, raft } = context;
   if (raft === undefined) return { kind: "wait" };
   const { clusterId, state, restored } = identity;

@@ -98,7 +98,9 @@ export class FullMembers implements TurnPart {
     const full = new Map([...this.#told].filter(([, { lacks }]) => lacks === "disk"));
     // A leader cannot count on members that are silent, or that wait for a snapshot: their disks
     // may have no space for it. The other members do not know who that is.
-    const away = new Set(raft.progress().flatMap(({ id, active, nextIndex }) => (active && nextIndex >= raft.firstIndex ? [] : [id])));
+    const away = new Set(
+      raft.progress().flatMap(({ id, active, nextIndex }) => (active && nextIndex >= raft.firstIndex ? [] : [id])),
+    );
     const hasRoom = (id: MemberId): boolean => (id === raft.id ? !this.#context.storage.full : !full.has(id) && !away.has(id));
     const [first] = full.values();
     this.usedBytes = tally(raft.configuration, hasRoom) === "won" ? undefined : first?.usedBytes;

@@ -32,7 +32,10 @@ test("a directory of another member, another cluster or a newer format is refuse
   const refused = { code: "INCOMPATIBLE" };
   assert.throws(() => checkIdentity(identity, { name: "n2", bootstrap }), refused);
   assert.throws(() => checkIdentity(identity, { name: "n1", bootstrap: { ...bootstrap, n4: "10.0.0.4:2380" } }), refused);
-  assert.throws(() => checkIdentity(newIdentity({ name: "n1", bootstrap: undefined }, random), { name: "n1", bootstrap }), refused);
+  assert.throws(
+    () => checkIdentity(newIdentity({ name: "n1", bootstrap: undefined }, random), { name: "n1", bootstrap }),
+    refused,
+  );
   const newer = new TextEncoder().encode(JSON.stringify({ ...identity, version: 2 }));
   assert.throws(() => decodeIdentity(newer), refused);
 });

@@ -24,11 +24,15 @@ export function encodeIdentity(identity: Identity): Uint8Array {
 export function decodeIdentity(bytes: Uint8Array): Identity {
   const value = decodeJson(bytes) as Identity & { readonly version: number };
   if (value.version !== IDENTITY_VERSION) {
-    throw new EngineError("INCOMPATIBLE", `the data directory has format ${value.version}, this program reads ${IDENTITY_VERSION}`, {
-      what: "identity format",
-      found: String(value.version),
-      supported: String(IDENTITY_VERSION),
-    });
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `the data directory has format ${value.version}, this program reads ${IDENTITY_VERSION}`,
+      {
+        what: "identity format",
+        found: String(value.version),
+        supported: String(IDENTITY_VERSION),
+      },
+    );
   }
   const { memberId, name, clusterId, incarnation, bootstrap, phase, ...more } = value;
   const founding = value.founding === undefined ? undefined : withFeatureLevel(value.founding);
@@ -58,7 +62,11 @@ export function newIdentity(
   random: Random,
 ): Identity {
   const { name, bootstrap, state, restored } = options;
-  const ids = { memberId: randomId(random), incarnation: randomId(random), clusterId: isAlone(bootstrap) ? randomId(random) : "" };
+  const ids = {
+    memberId: randomId(random),
+    incarnation: randomId(random),
+    clusterId: isAlone(bootstrap) ? randomId(random) : "",
+  };
   const kind = { ...(state === undefined ? {} : { state }), ...(restored === undefined ? {} : { restored }) };
   return { ...ids, name, bootstrap, phase: "founding", founding: undefined, ...kind };
 }
@@ -88,11 +96,15 @@ export function checkIdentity(
   if (options.state !== identity.state) {
     const kinds = { user: "a state machine of your own (d-engine/raft)", data: "key-value data (Engine.open)" };
     const found = kinds[identity.state ?? "data"];
-    throw new EngineError("INCOMPATIBLE", `the data directory holds the log of ${found}: open it as that, or choose another directory`, {
-      what: "state machine",
-      found,
-      supported: kinds[options.state ?? "data"],
-    });
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `the data directory holds the log of ${found}: open it as that, or choose another directory`,
+      {
+        what: "state machine",
+        found,
+        supported: kinds[options.state ?? "data"],
+      },
+    );
   }
   if (options.name !== undefined && options.name !== identity.name) {
     throw new EngineError(
@@ -103,7 +115,8 @@ export function checkIdentity(
   }
   const { bootstrap: asked } = options;
   const { bootstrap: own, state } = identity;
-  if (asked === undefined || hasJoined(identity) || (own !== undefined && listDigest(asked, state) === listDigest(own, state))) return;
+  if (asked === undefined || hasJoined(identity) || (own !== undefined && listDigest(asked, state) === listDigest(own, state)))
+    return;
   // Lists change as members come, go and move. But if one names only strangers, its author expects
   // a cluster that this directory will never be a part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(asked, name)) === true) return;

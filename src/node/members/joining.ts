@@ -50,7 +50,8 @@ const REQUEST_MS = 10_000;
 const RETRY_MS = 500;
 const REFUSED_MS = 5_000;
 
-const NO_LEADER = "there is no leader: a majority of the voters must be up, with their disks. If those are lost, use `d-engine recover`";
+const NO_LEADER =
+  "there is no leader: a majority of the voters must be up, with their disks. If those are lost, use `d-engine recover`";
 
 type Applicant = Pick<JoinQuestion, "record" | "replaces" | "featureLevel">;
 
@@ -86,12 +87,20 @@ export class JoinRequests implements TurnPart {
     // An operator expects a node that names this address. Without certificates, nothing can prove
     // that it is the right one.
     if (!isTrusted && known === undefined && addedAt(raft.configuration, record) === undefined)
-      return refused("without certificates or a join key, only nodes on the same machine can join, and members that were added before");
+      return refused(
+        "without certificates or a join key, only nodes on the same machine can join, and members that were added before",
+      );
     if (state !== identity.state) return refused("the cluster replicates something else");
     if (known !== undefined) {
       if (known.incarnation !== record.incarnation) return refused(`${known.name} has joined with another data directory`);
       if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
-      return { kind: "joined", clusterId: identity.clusterId, id: known.id, index: raft.configurationIndex, founding: baseOf(raft) };
+      return {
+        kind: "joined",
+        clusterId: identity.clusterId,
+        id: known.id,
+        index: raft.configurationIndex,
+        founding: baseOf(raft),
+      };
     }
     const refusal = this.#refusalOf(raft, { record, replaces, featureLevel });
     if (refusal !== undefined) return refused(refusal);
@@ -132,7 +141,8 @@ export class JoinRequests implements TurnPart {
       const isMember = members.some((member) => member.id === id || member.incarnation === record.incarnation);
       const isDone = raft.role !== "leader" || now > until || isMember;
       // Another node may have taken the name or the address since the request was judged.
-      const isTaken = this.#refusalOf(raft, request) !== undefined || isAnswering(raft, record) || !isNamed(raft.configuration, request);
+      const isTaken =
+        this.#refusalOf(raft, request) !== undefined || isAnswering(raft, record) || !isNamed(raft.configuration, request);
       if (isDone || isTaken) this.#requests.delete(id);
       else if (raft.ready && raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration)) {
         // A learner of this name was lost. A voter stays until the new member can take its place.
@@ -158,13 +168,18 @@ export class JoinRequests implements TurnPart {
  * Returns why the node cannot be a member beside the others, or undefined. If a member is gone, its
  * address can belong to somebody else by now. Only the leader knows who is there.
  */
-function refusalOf(raft: Raft, { record, replaces, featureLevel }: Applicant, isThere: (id: MemberId) => boolean): string | undefined {
+function refusalOf(
+  raft: Raft,
+  { record, replaces, featureLevel }: Applicant,
+  isThere: (id: MemberId) => boolean,
+): string | undefined {
   const { configuration } = raft;
   const { members, featureLevel: wanted } = configuration;
   if (featureLevel < wanted) return tooOld(wanted, featureLevel);
   if (wanted < MEMBERS_LEVEL) return NOT_UPGRADED;
   const added = addedAt(configuration, record);
-  const isAtItsPlace = (member: MemberRecord): boolean => sharePlace(member.peerAddress, record.peerAddress) && isThere(member.id);
+  const isAtItsPlace = (member: MemberRecord): boolean =>
+    sharePlace(member.peerAddress, record.peerAddress) && isThere(member.id);
   const taken = members.find((member) => member !== added && (member.name === record.name ? !replaces : isAtItsPlace(member)));
   if (taken !== undefined) {
     const advice = taken.name === record.name ? '; if its disk is gone, say ifWiped: "replace"' : "";
@@ -215,7 +230,10 @@ function baseOf({ configuration }: Raft): SnapshotMeta {
 }
 
 /** Returns what a node is before it has joined a cluster. Ids are never used again. */
-export function joiningIdentity({ name, state, advertised }: Pick<Identity, "name" | "state" | "advertised">, random: Random): Identity {
+export function joiningIdentity(
+  { name, state, advertised }: Pick<Identity, "name" | "state" | "advertised">,
+  random: Random,
+): Identity {
   const ids = { memberId: randomId(random), incarnation: randomId(random), clusterId: "" };
   const kept = { ...(state === undefined ? {} : { state }), ...(advertised === undefined ? {} : { advertised }) };
   return { ...ids, name, bootstrap: undefined, phase: "joining", founding: undefined, ...kept };
@@ -261,7 +279,8 @@ export class Joiner {
     const { transport, later } = this.#context;
     const address = this.#leaderAt ?? this.#addresses[this.#asked++ % this.#addresses.length]!;
     this.#leaderAt = undefined;
-    const onAnswer = (answer: JoinAnswer | undefined, problem: string): void => later(() => this.#onAnswer(address, answer, problem));
+    const onAnswer = (answer: JoinAnswer | undefined, problem: string): void =>
+      later(() => this.#onAnswer(address, answer, problem));
     transport?.ask?.(address, encodeJoinQuestion(this.#question)).then(
       (bytes) => onAnswer(decodeJoinAnswer(bytes), "it gives no answer that this version knows"),
       (error: Error) => onAnswer(undefined, error.message),
@@ -286,7 +305,8 @@ export class Joiner {
         return this.#askIn(heartbeatMs / 10);
       case "wait":
         // At first there is nothing to report, because an election takes a moment.
-        if (answer.reason !== undefined && environment.clock.now() > this.#beganAt + REFUSED_MS) this.#tell(address, answer.reason);
+        if (answer.reason !== undefined && environment.clock.now() > this.#beganAt + REFUSED_MS)
+          this.#tell(address, answer.reason);
         return this.#askIn(heartbeatMs);
       case "refused":
         this.#tell(address, answer.reason);

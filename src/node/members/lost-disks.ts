@@ -25,7 +25,12 @@ export class LostDisks {
     this.#seenAt.set(id, environment.clock.now());
     const reason = this.advice;
     if (reason !== undefined && !this.#isTold) {
-      post({ kind: "log", level: "error", message: "the majority of the disks is lost", fields: { name: identity.name, reason } });
+      post({
+        kind: "log",
+        level: "error",
+        message: "the majority of the disks is lost",
+        fields: { name: identity.name, reason },
+      });
       wake();
     }
     this.#isTold = reason !== undefined;

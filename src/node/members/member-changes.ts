@@ -196,7 +196,9 @@ export class MemberChanges implements TurnPart, PendingCalls {
   #propose(raft: Raft, change: ClusterChange): string | undefined {
     if (!raft.ready || !isSettled(raft) || isFulfilled(raft.configuration, change)) return undefined;
     if (change.what === "update") return this.#proposeAddress(raft, change);
-    return change.what === "finishUpgrade" ? this.#levels.propose(raft, change.featureLevel) : propose(raft, change, this.#rollCalls);
+    return change.what === "finishUpgrade"
+      ? this.#levels.propose(raft, change.featureLevel)
+      : propose(raft, change, this.#rollCalls);
   }
 
   /**
@@ -206,7 +208,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
     const { members } = raft.configuration;
     if (members.every((member) => member.id !== id)) return `there is no member ${id}`;
-    const isThere = (member: MemberRecord): boolean => sharePlace(this.#placeOf(member.id) || member.peerAddress, member.peerAddress);
+    const isThere = (member: MemberRecord): boolean =>
+      sharePlace(this.#placeOf(member.id) || member.peerAddress, member.peerAddress);
     const taken = takenBy(members.filter(isThere), peerAddress, id);
     if (taken !== undefined) return taken;
     // No quorum changes, so nobody must answer. If the leader cannot propose it yet, it is asked
@@ -217,7 +220,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
 
   onRefused(frame: Uint8Array): void {
     const refused = decodeChangeRefused(frame);
-    if (refused?.bootId === this.#context.bootId && this.#pending.has(refused.request)) this.#refuse(refused.request, refused.reason);
+    if (refused?.bootId === this.#context.bootId && this.#pending.has(refused.request))
+      this.#refuse(refused.request, refused.reason);
   }
 
   deadline(raft: Raft): number {
@@ -246,7 +250,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
   }
 
   #refuse(call: CallId, reason: string): void {
-    const what = this.#pending.get(call)?.change.what === "finishUpgrade" ? "the upgrade is not finished" : "the members stay as they are";
+    const what =
+      this.#pending.get(call)?.change.what === "finishUpgrade" ? "the upgrade is not finished" : "the members stay as they are";
     const error = new EngineError("REFUSED", `${what}: ${reason}`, { reason });
     const own = call === OWN_CALL ? this.#pending.get(call) : undefined;
     if (own === undefined) return this.#fail(call, error);
@@ -290,7 +295,11 @@ function isFulfilled({ incoming, learners, members, featureLevel }: Configuratio
  * Proposes the change on a leader that has no other one under way. Returns why it is refused, or
  * undefined if it is not, or must wait.
  */
-function propose(raft: Raft, change: Exclude<MemberChange, { readonly what: "update" }>, rollCalls: RollCalls): string | undefined {
+function propose(
+  raft: Raft,
+  change: Exclude<MemberChange, { readonly what: "update" }>,
+  rollCalls: RollCalls,
+): string | undefined {
   const { configuration } = raft;
   const { what, id } = change;
   // The member itself is asked.
@@ -303,7 +312,8 @@ function propose(raft: Raft, change: Exclude<MemberChange, { readonly what: "upd
   const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
   if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `the learner ${promoted} has not caught up`;
   const reached = next.voters.filter((voter) => isActive(raft, voter)).length;
-  if (2 * reached <= next.voters.length) return `only ${reached} of the ${next.voters.length} voters that would remain can be reached`;
+  if (2 * reached <= next.voters.length)
+    return `only ${reached} of the ${next.voters.length} voters that would remain can be reached`;
   if (!rollCalls.isAnswered(raft, next.voters)) return undefined;
   // A leader that leaves first gives leadership away. Otherwise the others would wait for an
   // election. The request is repeated, and then the new leader proposes the change.
@@ -357,7 +367,9 @@ function changed(
     voters: what === "promote" ? [...incoming, id] : incoming.filter(isOther),
     learners: what === "demote" ? [...learners, id] : learners.filter(isOther),
     // Nobody is promoted against the will of the caller who has demoted it.
-    members: members.flatMap((member) => (isOther(member.id) ? [member] : what === "remove" ? [] : [{ ...member, promotable: false }])),
+    members: members.flatMap((member) =>
+      isOther(member.id) ? [member] : what === "remove" ? [] : [{ ...member, promotable: false }],
+    ),
   };
 }
 

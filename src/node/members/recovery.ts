@@ -68,7 +68,11 @@ export function advertisedBy(
   { machineAddresses }: Pick<Environment, "machineAddresses">,
 ): NonNullable<Identity["advertised"]> {
   const own = machineAddresses?.() ?? [];
-  return { address, isGiven, isOwn: parseMemberPlaces(address)?.some((place) => "host" in place && own.includes(place.host)) === true };
+  return {
+    address,
+    isGiven,
+    isOwn: parseMemberPlaces(address)?.some((place) => "host" in place && own.includes(place.host)) === true,
+  };
 }
 
 /**
@@ -162,7 +166,9 @@ export async function readClockMark(storage: Storage, log: RecoveredLog): Promis
 function unfinishedRestore({ lostCluster }: RestoredBackup): EngineError {
   const found = `a ${lostCluster === undefined ? "restore" : "recovery"} that was not finished, or has lost its log`;
   const advice =
-    lostCluster === undefined ? "remove it and restore the backup again" : "recover it again (Engine.recover, `d-engine recover`)";
+    lostCluster === undefined
+      ? "remove it and restore the backup again"
+      : "recover it again (Engine.recover, `d-engine recover`)";
   return new EngineError("CORRUPT", `the data directory holds ${found}: ${advice}`, {
     path: "log",
     offset: 0,

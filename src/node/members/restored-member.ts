@@ -54,7 +54,10 @@ export interface LoadBackupOptions {
 /**
  * Reads a backup to its end and builds its state, in memory. Rejects with CORRUPT or INCOMPATIBLE.
  */
-export async function loadBackup(from: AsyncIterable<Uint8Array>, { random, pause, stop }: LoadBackupOptions): Promise<LoadedBackup> {
+export async function loadBackup(
+  from: AsyncIterable<Uint8Array>,
+  { random, pause, stop }: LoadBackupOptions,
+): Promise<LoadedBackup> {
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
   const restoring = new SnapshotRestoring({ table });
   let streamBytes = 0;
@@ -101,16 +104,26 @@ export interface RestoredMemberOptions {
 }
 
 /** What members that begin with this backup have in common. */
-export function restoredBackup({ digest, description, lostCluster }: Omit<Beginning, "kv">, bumpRevision: number): RestoredBackup {
+export function restoredBackup(
+  { digest, description, lostCluster }: Omit<Beginning, "kv">,
+  bumpRevision: number,
+): RestoredBackup {
   const { index, clockMs, featureLevel } = description;
-  return { digest: `${digest} ${bumpRevision}`, index, clockMs, featureLevel, ...(lostCluster === undefined ? {} : { lostCluster }) };
+  return {
+    digest: `${digest} ${bumpRevision}`,
+    index,
+    clockMs,
+    featureLevel,
+    ...(lostCluster === undefined ? {} : { lostCluster }),
+  };
 }
 
 /** Durable when it resolves. Answers the revision that the data stand at. */
 export async function writeRestoredMember(options: RestoredMemberOptions): Promise<number> {
   const { storage, random, backup, name, bootstrap, bumpRevision } = options;
   const revision = backup.description.revision + bumpRevision;
-  if (!Number.isSafeInteger(revision)) throw invalidArgument("bumpRevision", `${backup.description.revision} cannot be raised by so much`);
+  if (!Number.isSafeInteger(revision))
+    throw invalidArgument("bumpRevision", `${backup.description.revision} cannot be raised by so much`);
   const restored = restoredBackup(backup, bumpRevision);
   const identity = newIdentity({ name, bootstrap, restored }, random);
   const { memberId, incarnation } = identity;

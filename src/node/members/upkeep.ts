@@ -90,7 +90,9 @@ export class Upkeep implements TurnPart {
     const voters = incoming.filter((id) => !leaving.includes(id));
     if (voters.length < VOTERS_MIN || voters.length % 2 === 0) return false;
     const change = { voters, learners: [...learners, ...leaving] };
-    return this.#propose(raft, change, leaving, "voters are gone: the others go on without their votes", { voters: voters.length });
+    return this.#propose(raft, change, leaving, "voters are gone: the others go on without their votes", {
+      voters: voters.length,
+    });
   }
 
   #remove(raft: Raft, gone: MemberId): void {

@@ -161,7 +161,11 @@ test("a leader whose disk is full hands over to a member that has space, and its
   for (let i = 0; i < 100; i++) await after.put(`new${i}`, VALUE);
   assert.equal(before.state.kind, "full");
   await assert.rejects(before.put("x", "1"), { code: "NO_SPACE", mayHaveApplied: false });
-  assert.equal((await before.get("a", { consistency: "eventual" }))?.text(), "1", "eventual reads go on at the member with the full disk");
+  assert.equal(
+    (await before.get("a", { consistency: "eventual" }))?.text(),
+    "1",
+    "eventual reads go on at the member with the full disk",
+  );
   cluster.disk(before.name, "ok");
   await cluster.settle();
   assert.equal((await before.get("new99"))?.text(), VALUE);
@@ -176,7 +180,9 @@ test("if the disks of all members are full at once, deletions and votes go on", 
   for (const { name } of cluster.engines) cluster.disk(name, "full");
   const writers = cluster.engines.map((engine) => fillDisk(engine));
   for (const error of await Promise.all(writers)) assert.equal(error.details.of, "disk");
-  await until(cluster, "all say so", () => cluster.engines.every((one) => one.state.kind === "full" || one.state.kind === "noQuorum"));
+  await until(cluster, "all say so", () =>
+    cluster.engines.every((one) => one.state.kind === "full" || one.state.kind === "noQuorum"),
+  );
   for (let i = 0; i < 5; i++) await cluster.engines[i % 3]!.delete(`k${i}`);
   const leader = await cluster.leader();
   cluster.pause(leader.name);

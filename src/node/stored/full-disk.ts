@@ -129,7 +129,11 @@ export class FullDisk implements TurnPart {
     if (entry.kind !== "command") return false;
     const { record } = entry;
     const header = readBatchHeader(record.subarray(ENTRY_HEADER_BYTES, ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES));
-    return header !== undefined && record.byteLength > BATCH_PREFIX_BYTES && this.#context.state.growth(record, header.commands) !== "none";
+    return (
+      header !== undefined &&
+      record.byteLength > BATCH_PREFIX_BYTES &&
+      this.#context.state.growth(record, header.commands) !== "none"
+    );
   }
 
   #onChange(): void {

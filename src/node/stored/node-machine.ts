@@ -49,7 +49,8 @@ export async function restoreMachine(
   if (store === undefined) return createMachine(random);
   const { machine, stored } = await loadStoredState(store, random, onProgress);
   if (stored === undefined) return machine;
-  if (usesStore(options) && store.file.startsWith("module-") === (typeof options.store === "object")) return { ...machine, stored };
+  if (usesStore(options) && store.file.startsWith("module-") === (typeof options.store === "object"))
+    return { ...machine, stored };
   stored.pin.release();
   return machine;
 }

@@ -51,7 +51,12 @@ for (const who of ["the leader", "a follower"] as const) {
     await assert.rejects(engine.compareAndSwap("k/0", VALUE, "other"), { code: "NO_SPACE" });
 
     // These calls are made in one tick, and each gets its own answer.
-    const mixed = await Promise.allSettled([engine.put("x", "1"), engine.delete("k/0"), engine.put("y", "1"), engine.get("kept")]);
+    const mixed = await Promise.allSettled([
+      engine.put("x", "1"),
+      engine.delete("k/0"),
+      engine.put("y", "1"),
+      engine.get("kept"),
+    ]);
     assert.deepEqual(
       mixed.map((one) => one.status),
       ["rejected", "fulfilled", "rejected", "fulfilled"],
@@ -114,7 +119,8 @@ test("a nearly empty node accepts other writes after it has refused one that is 
 test("history is compacted early, so that a key can be overwritten without end", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { limits: { dataBytesMax: 2 * MIB } } });
   const engine = cluster.engine("n1");
-  for (let round = 0; round < 30; round++) await Promise.all(Array.from({ length: 10 }, (_, i) => engine.put(`k${i}`, `${round}${VALUE}`)));
+  for (let round = 0; round < 30; round++)
+    await Promise.all(Array.from({ length: 10 }, (_, i) => engine.put(`k${i}`, `${round}${VALUE}`)));
   assert.equal((await engine.get("k3"))?.version, 30);
   assert.equal(engine.state.kind, "ready");
   await cluster.close();
@@ -135,10 +141,16 @@ test("history is compacted early if it has any bound, and history that is kept f
 });
 
 test("a put that keeps a large value is refused if there is no space for that value, although the put itself is small", async () => {
-  const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { history: "forever", limits: { dataBytesMax: 4 * MIB } } });
+  const cluster = await createTestCluster({
+    nodes: 1,
+    seed: 3,
+    engine: { history: "forever", limits: { dataBytesMax: 4 * MIB } },
+  });
   const engine = cluster.engine("n1");
   await engine.put("large", "v".repeat(MIB));
-  const results = await Promise.allSettled(Array.from({ length: 50 }, () => engine.put("large", undefined, { ignoreValue: true })));
+  const results = await Promise.allSettled(
+    Array.from({ length: 50 }, () => engine.put("large", undefined, { ignoreValue: true })),
+  );
   const refused = results.filter(({ status }) => status === "rejected");
   assert.ok(refused.length > 0 && refused.every((one) => EngineError.is((one as PromiseRejectedResult).reason, "NO_SPACE")));
   const { dataBytes } = await engine.maintenance.status();
@@ -191,7 +203,10 @@ test("a leader applies its own smaller quota to the writes that a follower with 
       const { refusal } = await fill(cluster.engines.get("n2")!, "k/");
       assert.equal(refusal.details.max, 2 * MIB);
       assert.equal(refusal.mayHaveApplied, false);
-      const mixed = await Promise.allSettled([cluster.engines.get("n3")!.put("x", "1"), cluster.engines.get("n3")!.delete("k/1")]);
+      const mixed = await Promise.allSettled([
+        cluster.engines.get("n3")!.put("x", "1"),
+        cluster.engines.get("n3")!.delete("k/1"),
+      ]);
       assert.deepEqual(
         mixed.map((one) => one.status),
         ["rejected", "fulfilled"],

@@ -155,7 +155,8 @@ export class Quota implements TurnPart {
     if (over !== undefined) {
       // A leader frees history when a write needs its space. So other members need not wait for it.
       const bytes = raft.role === "leader" || this.#keepsHistory ? this.#bytes : state.usedBytes - state.historyBytes;
-      const [used, max] = over.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
+      const [used, max] =
+        over.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
       if (used + over.room < max) this.#over = undefined;
     }
     this.#disks.isOverQuota = this.#over !== undefined;
@@ -194,7 +195,9 @@ export class Quota implements TurnPart {
 
   #overBy(of: "quota" | "keys"): SpaceRefusal {
     const { state, options } = this.#context;
-    return of === "keys" ? { of, used: state.keys, max: options.keysMax } : { of, used: state.usedBytes, max: options.dataBytesMax };
+    return of === "keys"
+      ? { of, used: state.keys, max: options.keysMax }
+      : { of, used: state.usedBytes, max: options.dataBytesMax };
   }
 
   /** Entries that earlier terms left in this log may still be applied. */

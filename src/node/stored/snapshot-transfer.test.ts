@@ -110,7 +110,10 @@ test("the node's turns go on while an image is made, even if a slice is empty or
       storage,
       logBytesMin: 0,
       now: () => 0,
-      begin: () => ({ meta: base, source: { read: () => (slices++ < 100 ? new Uint8Array(slices % 2) : undefined), cancel: () => {} } }),
+      begin: () => ({
+        meta: base,
+        source: { read: () => (slices++ < 100 ? new Uint8Array(slices % 2) : undefined), cancel: () => {} },
+      }),
       isPersisted: () => true,
       discardable: (index) => index,
       onDiscarded: () => {},

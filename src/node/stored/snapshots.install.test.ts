@@ -81,7 +81,12 @@ test("a snapshot that is installed while the log goes on never moves the state b
   let look!: () => NodeInside;
   let now = 1_000;
   const environment: Environment = {
-    clock: { now: () => now, wallNow: () => now, setTimer: () => ({ cancel: () => {} }), defer: (run) => void deferred.push(run) },
+    clock: {
+      now: () => now,
+      wallNow: () => now,
+      setTimer: () => ({ cancel: () => {} }),
+      defer: (run) => void deferred.push(run),
+    },
     random: createNodeRandom(),
     openStorage: () => Promise.resolve(createMemoryStorage()),
     createTransport: (own, given) => {

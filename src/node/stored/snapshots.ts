@@ -172,7 +172,8 @@ export class Snapshots implements TurnPart {
   #discardable(index: number): number {
     const { raft, storage, options } = this.#context;
     if (raft === undefined) return 0;
-    const limit = this.#writer === undefined ? options.snapshotLogBytesMin : Math.min(options.snapshotLogBytesMin, STORED_LOG_BYTES);
+    const limit =
+      this.#writer === undefined ? options.snapshotLogBytesMin : Math.min(options.snapshotLogBytesMin, STORED_LOG_BYTES);
     if (storage.logBytes > 2 * limit) return index;
     const lacking =
       raft.role === "leader"
@@ -290,7 +291,9 @@ export class Snapshots implements TurnPart {
         onDone: (installed) => {
           this.#senders.delete(to);
           this.#noteOutcome(to, installed);
-          later(() => this.#context.raft?.onSnapshotSent(to, installed ? { lastIncludedIndex: meta.lastIncludedIndex } : undefined));
+          later(() =>
+            this.#context.raft?.onSnapshotSent(to, installed ? { lastIncludedIndex: meta.lastIncludedIndex } : undefined),
+          );
         },
       },
       now,
@@ -324,7 +327,9 @@ export class Snapshots implements TurnPart {
     const { identity, state, storage, send, later } = this.#context;
     raft.step({ kind: "InstallSnapshot", from, to: identity.memberId, term: begin.term, snapshot: begin.meta });
     const wanted =
-      raft.pendingSnapshot?.lastIncludedIndex === begin.meta.lastIncludedIndex && raft.leader === from && raft.term === begin.term;
+      raft.pendingSnapshot?.lastIncludedIndex === begin.meta.lastIncludedIndex &&
+      raft.leader === from &&
+      raft.term === begin.term;
     const current = this.#receiver;
     if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onBeginAgain();
     // The leader sends this message again. So the node can wait until there is space.
@@ -389,6 +394,7 @@ export class Snapshots implements TurnPart {
   #dropReceiver(): void {
     const receiver = this.#receiver;
     if (receiver === undefined || receiver.installing) return;
-    if (this.#context.raft?.pendingSnapshot?.lastIncludedIndex !== receiver.meta.lastIncludedIndex) receiver.giveUp("no longer wanted");
+    if (this.#context.raft?.pendingSnapshot?.lastIncludedIndex !== receiver.meta.lastIncludedIndex)
+      receiver.giveUp("no longer wanted");
   }
 }

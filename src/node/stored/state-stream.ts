@@ -55,7 +55,8 @@ export class StateStream {
 
   onAcked(offset: number): void {
     const kept = this.#kept;
-    while (kept.length > 0 && kept[0]!.bytes.byteLength > 0 && kept[0]!.offset + kept[0]!.bytes.byteLength <= offset) kept.shift();
+    while (kept.length > 0 && kept[0]!.bytes.byteLength > 0 && kept[0]!.offset + kept[0]!.bytes.byteLength <= offset)
+      kept.shift();
   }
 
   release(): void {

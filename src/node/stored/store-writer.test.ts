@@ -39,11 +39,16 @@ type Draw = (below: number) => number;
  */
 function standingOf(kv: KvMachine): string {
   const { usedBytes, historyBytes, readableFrom, leases, revision } = kv;
-  return [stateHash(kv), usedBytes, historyBytes, readableFrom, leases, revision, kv.revisionFreeing(2_000), kv.nextDue()].join(" ");
+  return [stateHash(kv), usedBytes, historyBytes, readableFrom, leases, revision, kv.revisionFreeing(2_000), kv.nextDue()].join(
+    " ",
+  );
 }
 
 /** Returns one entry of a few random commands. */
-function drawnEntry(draw: Draw, clockMs: number): { readonly commands: Uint8Array; readonly count: number; readonly clockMs: number } {
+function drawnEntry(
+  draw: Draw,
+  clockMs: number,
+): { readonly commands: Uint8Array; readonly count: number; readonly clockMs: number } {
   const batch = new CommandBatch();
   const key = (): Uint8Array => text(`key ${draw(25)}`);
   const count = 1 + draw(4);
@@ -60,7 +65,12 @@ function drawnEntry(draw: Draw, clockMs: number): { readonly commands: Uint8Arra
     else {
       const keys = new Set(Array.from({ length: 2 + draw(6) }, () => `key ${draw(25)}`));
       const how = { lease: undefined, ttlMs: undefined, ignoreValue: false, ignoreLease: false, prevKv: false };
-      const success = [...keys].map((name) => ({ kind: "put" as const, key: text(name), value: text(`txn ${draw(100)}`), ...how }));
+      const success = [...keys].map((name) => ({
+        kind: "put" as const,
+        key: text(name),
+        value: text(`txn ${draw(100)}`),
+        ...how,
+      }));
       batch.txn(packTxn({ compare: [], success, failure: [] }));
     }
   }
@@ -113,7 +123,11 @@ async function apply(life: Life, draw: Draw): Promise<void> {
   if (draw(3) > 0) life.machine.kv.maintain(draw(2) === 0 ? 5 : 1_000);
 }
 
-async function begin(fileSystem: SimFileSystem, seed: number, history: { revisionsMax: number; bytesMax: number }): Promise<Life> {
+async function begin(
+  fileSystem: SimFileSystem,
+  seed: number,
+  history: { revisionsMax: number; bytesMax: number },
+): Promise<Life> {
   const { storage, port } = await openSim(fileSystem, { seed, segmentBytes: 4096 });
   await storage.found(meta(1, 1));
   const machine = emptyMachine(history);
@@ -279,7 +293,12 @@ test("a state that is streamed from one store is restored in another, which repl
   target.writer.poll();
   await target.writer.settled();
   const old = target.storage.store!.file;
-  const sink = new StoreSink({ storage: target.storage, meta: snapshotMeta, settled: () => target.writer.settled(), pause: turn });
+  const sink = new StoreSink({
+    storage: target.storage,
+    meta: snapshotMeta,
+    settled: () => target.writer.settled(),
+    pause: turn,
+  });
   await sink.prepare(restoring, () => {});
   // If the machine crashes before the log names the new store, the old store is still there and the
   // new one is removed.

@@ -150,7 +150,8 @@ export class StoreWriter {
   free(): boolean {
     const { kv, storage, onDone } = this.#options;
     const stored = this.#stored;
-    if (this.#stopped || this.isFreeing || this.#running !== undefined || this.#target !== undefined || stored === undefined) return false;
+    if (this.#stopped || this.isFreeing || this.#running !== undefined || this.#target !== undefined || stored === undefined)
+      return false;
     const fileBytes = storage.diskBytes - storage.reserveBytes;
     if (kv.compactRevision <= stored.compactRevision || 2 * kv.usedBytes > fileBytes) return false;
     this.#freesFrom = Number.POSITIVE_INFINITY;
@@ -197,7 +198,10 @@ export class StoreWriter {
     if (this.#stored === undefined) return storage.logBytes >= this.#retryAt;
     const { logBytes } = storage;
     if (logBytes < this.#retryAt) return false;
-    const least = Math.max(Math.min(BATCH_LOG_BYTES, logBytesMin / BATCHES_BEHIND_LOG), PREAMBLE_COST * this.#stored.preamble.length);
+    const least = Math.max(
+      Math.min(BATCH_LOG_BYTES, logBytesMin / BATCHES_BEHIND_LOG),
+      PREAMBLE_COST * this.#stored.preamble.length,
+    );
     return logBytes - this.#batchedAt > least;
   }
 
@@ -284,14 +288,19 @@ export class StoreWriter {
         while (this.#stepped(batch.base())) await this.#flush(store, batch, true);
         batch.beginEvents(kv.table.seekEvent(compactRevision + 1), endEvent);
       } else {
-        batch.beginDrops(kv.table.seekEvent(before.compactRevision + 1), kv.table.seekEvent(compactRevision + 1), before.revision);
+        batch.beginDrops(
+          kv.table.seekEvent(before.compactRevision + 1),
+          kv.table.seekEvent(compactRevision + 1),
+          before.revision,
+        );
         while (this.#stepped(batch.drops())) await this.#flush(store, batch, false);
         batch.beginEvents(before.endEvent, endEvent);
       }
       while (this.#stepped(batch.events(compactRevision))) await this.#flush(store, batch, before === undefined);
       for (let number = 0; number * STORE_PAGE_BYTES < Math.max(preamble.length, before?.preamble.length ?? 0); number++) {
         batch.page(number, preamble, before?.preamble);
-        if (batch.parts.isFull || number % PAGES_A_TURN === PAGES_A_TURN - 1) await this.#flush(store, batch, before === undefined);
+        if (batch.parts.isFull || number % PAGES_A_TURN === PAGES_A_TURN - 1)
+          await this.#flush(store, batch, before === undefined);
       }
       this.#check();
       await store.write(batch.parts.take(), { last: true, header: { meta, pageBytes: preamble.length, isImage: false } });
@@ -316,7 +325,11 @@ export class StoreWriter {
 
   async #preamble(target: StoreTarget): Promise<Uint8Array> {
     const writer = new ByteWriter();
-    for (let slice = target.preamble.read(PREAMBLE_SLICE_BYTES); slice !== undefined; slice = target.preamble.read(PREAMBLE_SLICE_BYTES)) {
+    for (
+      let slice = target.preamble.read(PREAMBLE_SLICE_BYTES);
+      slice !== undefined;
+      slice = target.preamble.read(PREAMBLE_SLICE_BYTES)
+    ) {
       writer.raw(slice);
       if (slice.length >= PREAMBLE_SLICE_BYTES) await this.#options.pause();
       this.#check();

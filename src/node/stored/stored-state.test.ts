@@ -74,7 +74,11 @@ async function writeSome(engine: LocalEngine, round: number): Promise<void> {
   await engine.put(`cold ${round}`, "written once");
 }
 
-const HARMS: readonly { readonly name: string; harm(path: string, fileSystem: FailingFileSystem): void; readonly code: string }[] = [
+const HARMS: readonly {
+  readonly name: string;
+  harm(path: string, fileSystem: FailingFileSystem): void;
+  readonly code: string;
+}[] = [
   { name: "is cut", harm: (path) => truncateSync(path, 20_000), code: "CORRUPT" },
   {
     name: "is overwritten",
@@ -176,14 +180,19 @@ test("a store of a user's module runs in the disk thread; if it throws, the node
     const again = await Engine.open({ dataDir, store });
     assert.equal((await again.get("k999"))?.text(), `19${value}`);
     await again.close();
-    const broken = await Engine.open({ dataDir, store: { module: JSON_STORE, options: { file: "mine.json", failsAt: "write" } } });
+    const broken = await Engine.open({
+      dataDir,
+      store: { module: JSON_STORE, options: { file: "mine.json", failsAt: "write" } },
+    });
     for (let round = 0; round < 40 && broken.state.kind !== "failed"; round++) {
       await Promise.allSettled(Array.from({ length: 1_000 }, (_, i) => broken.put(`k${i}`, `${round}${value}`)));
     }
     assert.ok(broken.state.kind === "failed" && EngineError.is(broken.state.error, "DISK_FAILED"), JSON.stringify(broken.state));
     assert.equal(broken.state.error.details.errno, "EBROKEN");
     await broken.close();
-    await assert.rejects(Engine.open({ dataDir, store: { module: new URL("./none.js", JSON_STORE) } }), { code: "INVALID_ARGUMENT" });
+    await assert.rejects(Engine.open({ dataDir, store: { module: new URL("./none.js", JSON_STORE) } }), {
+      code: "INVALID_ARGUMENT",
+    });
     for (const wrong of ["lmdb", { module: "./relative.js" }, { modul: "x" }, 5]) {
       await assert.rejects(Engine.open({ dataDir, store: wrong as unknown as "memory" }), { code: "INVALID_ARGUMENT" });
     }

@@ -119,7 +119,10 @@ test("each thread gets an event for its own watches, and the last thread takes o
   const bytes = new Uint8Array(64);
   for (const list of [ids, ids.slice(18)]) {
     attachments.deliver([...list.map((id) => watched(id, bytes)), ...list.map((id) => watched(id, bytes.subarray(8)))]);
-    assert.deepEqual([...watchedIds(first), ...watchedIds(one.told), ...watchedIds(two.told)].toSorted(), [...list, ...list].toSorted());
+    assert.deepEqual(
+      [...watchedIds(first), ...watchedIds(one.told), ...watchedIds(two.told)].toSorted(),
+      [...list, ...list].toSorted(),
+    );
     assert.deepEqual([first.taken, one.told.taken], [[], []]);
     assert.ok(two.told.taken.includes(bytes.buffer));
     for (const told of [first, one.told, two.told]) told.messages.length = 0;
@@ -139,7 +142,14 @@ test("everything that a thread has under way is cancelled when the thread ends, 
     pinned: 0,
     timeoutMs: 1,
   } as const;
-  const watch = { kind: "watch", interval: {} as never, fromRevision: 1, initial: false, prevKv: false, only: undefined } as const;
+  const watch = {
+    kind: "watch",
+    interval: {} as never,
+    fromRevision: 1,
+    initial: false,
+    prevKv: false,
+    only: undefined,
+  } as const;
   attachment!.receive([
     { kind: "inspect", call: id(1), timeoutMs: 1 },
     { kind: "inspect", call: id(2), timeoutMs: 1 },
@@ -149,7 +159,16 @@ test("everything that a thread has under way is cancelled when the thread ends, 
     { ...watch, call: id(6), onGap: "throw", progressMs: 0, creditBytes: 1 },
     { kind: "backup", call: id(7), backup: 0, timeoutMs: 1 },
     { kind: "backup", call: id(8), backup: id(7), timeoutMs: 1 },
-    { kind: "keep", call: id(9), lease: "", ttlMs: 1, sentAt: 0, appLagMsMax: 1, slot: undefined as never, pulse: undefined as never },
+    {
+      kind: "keep",
+      call: id(9),
+      lease: "",
+      ttlMs: 1,
+      sentAt: 0,
+      appLagMsMax: 1,
+      slot: undefined as never,
+      pulse: undefined as never,
+    },
   ]);
   attachments.deliver([
     { kind: "inspect", call: id(1), inspection: {} as never },

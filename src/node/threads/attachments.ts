@@ -102,7 +102,8 @@ export class Attachments {
       const own = ownerOf(message.call);
       // Watches of several threads may be told the same bytes.
       if (message.kind === "watched") takers.set(message.bytes.buffer, Math.max(own, takers.get(message.bytes.buffer) ?? 0));
-      const isEnd = message.kind === "lost" || message.kind === "failed" || (message.kind === "watched" && message.what === "ended");
+      const isEnd =
+        message.kind === "lost" || message.kind === "failed" || (message.kind === "watched" && message.what === "ended");
       if (isEnd) this.#ended(message.call);
       else this.#attached.get(own)?.onAnswer(message.call);
       return add(lists, own, message);
@@ -184,7 +185,9 @@ export class Attachment {
   }
 
   deliver(messages: readonly FromNode[], takers: ReadonlyMap<ArrayBufferLike, number>): void {
-    const refused = this.isOpen ? undefined : messages.find((message) => message.kind === "failed" && message.call === this.#firstCall);
+    const refused = this.isOpen
+      ? undefined
+      : messages.find((message) => message.kind === "failed" && message.call === this.#firstCall);
     if (refused?.kind === "failed") {
       this.#port.post([{ kind: "openFailed", error: refused.error }], this.#own, takers);
       this.end();

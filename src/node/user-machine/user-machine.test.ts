@@ -131,13 +131,22 @@ test("over real links all members apply the same commands, even if a machine cha
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { bootstrap } = cluster;
   const join3 = (name: string): Promise<Opened> =>
-    open(`cluster ${name}`, {}, 4 << 10, { name, bootstrap, peer: { listen: bootstrap[name]! }, electionTimeoutMs: 300, heartbeatMs: 30 });
+    open(`cluster ${name}`, {}, 4 << 10, {
+      name,
+      bootstrap,
+      peer: { listen: bootstrap[name]! },
+      electionTimeoutMs: 300,
+      heartbeatMs: 30,
+    });
   const opened = await Promise.all(Object.keys(bootstrap).map(join3));
   const [n1, n2, n3] = opened as [Opened, Opened, Opened];
   try {
     await Promise.all(opened.map(({ node }) => node.waitReady({ timeoutMs: 30_000 })));
     const answers = await Promise.all(opened.map(({ node }, at) => node.propose(bytes(`from ${at}`))));
-    assert.equal(new Set(answers.map(({ answer }) => (JSON.parse(Buffer.from(answer).toString()) as { count: number }).count)).size, 3);
+    assert.equal(
+      new Set(answers.map(({ answer }) => (JSON.parse(Buffer.from(answer).toString()) as { count: number }).count)).size,
+      3,
+    );
     await n3.node.close();
     await fill(n1.node, 300);
     const again = await join3("n3");

@@ -53,7 +53,8 @@ export class UserMachine {
     if (answers.length !== commands.length)
       throw this.#broken(`returned ${answers.length} answers for the ${commands.length} commands of entry ${index}`, wanted);
     for (const answer of answers as readonly unknown[]) {
-      if (!(answer instanceof Uint8Array)) throw this.#broken(`returned an answer for entry ${index} that is not a Uint8Array`, wanted);
+      if (!(answer instanceof Uint8Array))
+        throw this.#broken(`returned an answer for entry ${index} that is not a Uint8Array`, wanted);
     }
     return answers as readonly Uint8Array[];
   }

@@ -16,7 +16,14 @@ import { EngineError, assertInvariant, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";
 import type { CallId, ToNode } from "../context/boundary.ts";
-import type { ReplicatedState, StateHandlers, StateEntry, StateHost, SnapshotSource, StateRestoring } from "../context/replicated-state.ts";
+import type {
+  ReplicatedState,
+  StateHandlers,
+  StateEntry,
+  StateHost,
+  SnapshotSource,
+  StateRestoring,
+} from "../context/replicated-state.ts";
 import { OPAQUE_COMMANDS_MAX, OpaqueReader, writeOpaqueAnswer } from "./opaque-commands.ts";
 import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
@@ -233,7 +240,10 @@ export class UserState implements ReplicatedState {
     this.#appliedIndex = meta.lastIncludedIndex;
     this.#clockMs = meta.clockMs;
     const store = this.#openStore();
-    assertInvariant(store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex, "an installed snapshot is what the log names");
+    assertInvariant(
+      store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex,
+      "an installed snapshot is what the log names",
+    );
     this.#restoring = this.#machine.restore(store).then(
       () => {
         this.#restoring = undefined;

@@ -38,14 +38,28 @@ export async function etcdFailure(cause: unknown, etcd: EtcdCalls, call: FailedE
   const options = { mayHaveApplied: access !== "read" && mayHaveRun };
   // An etcd sees the deadline of a call too, and has several ways to say that it has passed.
   if (code === GrpcStatus.DEADLINE_EXCEEDED || etcd.leftMs <= 1 || /timed out|deadline exceeded/.test(message))
-    return new EngineError("TIMEOUT", `etcd has not answered within ${timeoutMs} ms`, { timeoutMs, waitedFor: "quorum" }, options);
+    return new EngineError(
+      "TIMEOUT",
+      `etcd has not answered within ${timeoutMs} ms`,
+      { timeoutMs, waitedFor: "quorum" },
+      options,
+    );
   if (code === GrpcStatus.RESOURCE_EXHAUSTED)
-    return new EngineError("OVERLOADED", message, { limit: "answerBytes", max: ANSWER_MESSAGE_BYTES_MAX, retryAfterMs: 0 }, options);
+    return new EngineError(
+      "OVERLOADED",
+      message,
+      { limit: "answerBytes", max: ANSWER_MESSAGE_BYTES_MAX, retryAfterMs: 0 },
+      options,
+    );
   if (isEtcdBusy(cause)) return new EngineError("UNAVAILABLE", message, { reason: "noLeader" }, options);
   return new EngineError("REFUSED", message, { reason: message }, options);
 }
 
-function refusalOf({ message, code }: RpcError, etcd: EtcdCalls, { access, lease = "" }: FailedEtcdCall): EngineError | undefined {
+function refusalOf(
+  { message, code }: RpcError,
+  etcd: EtcdCalls,
+  { access, lease = "" }: FailedEtcdCall,
+): EngineError | undefined {
   const says = (text: string): boolean => message.includes(text);
   if (says("lease not found")) return refusalError({ code: "leaseNotFound", max: 0, lease });
   if (says("lease already exists")) return refusalError({ code: "leaseExists", max: 0, lease });
@@ -55,7 +69,8 @@ function refusalOf({ message, code }: RpcError, etcd: EtcdCalls, { access, lease
   if (says("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
   if (says("too many requests")) return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: 100 });
   // An etcd applies the write that crosses its quota, and then answers with this error.
-  if (says("space exceeded")) return new EngineError("NO_SPACE", message, { of: "quota", used: 0, max: 0 }, { mayHaveApplied: true });
+  if (says("space exceeded"))
+    return new EngineError("NO_SPACE", message, { of: "quota", used: 0, max: 0 }, { mayHaveApplied: true });
   if (code === GrpcStatus.INVALID_ARGUMENT || says("grpc: received message larger")) return invalidArgument("request", message);
   if (code === GrpcStatus.UNIMPLEMENTED) return new EngineError("UNSUPPORTED", message, { feature: "call", server: "etcd" });
   return code === GrpcStatus.FAILED_PRECONDITION ? new EngineError("REFUSED", message, { reason: message }) : undefined;
@@ -69,7 +84,8 @@ async function compactRevisionOf(etcd: EtcdCalls): Promise<number> {
   const stream = etcd.open("Watch", "Watch");
   stream.send({ create_request: { key: Uint8Array.of(0), start_revision: 1 } });
   try {
-    for await (const { canceled, compact_revision: revision } of stream) if (canceled) return revision || etcd.connection.revision;
+    for await (const { canceled, compact_revision: revision } of stream)
+      if (canceled) return revision || etcd.connection.revision;
   } catch {
     // The caller's error is COMPACTED in any case.
   }

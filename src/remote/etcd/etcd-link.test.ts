@@ -16,7 +16,10 @@ const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
 const AUTH = "etcdserverpb.Auth";
 
 /** Starts an etcd whose tokens last three seconds at most. The user "app" may use the keys below "app/". */
-async function startWithUsers(context: TestContext, program: string): Promise<{ readonly address: string; readonly wire: WireClient }> {
+async function startWithUsers(
+  context: TestContext,
+  program: string,
+): Promise<{ readonly address: string; readonly wire: WireClient }> {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
   context.after(() => rmSync(directory, { recursive: true }));
   const keyFile = join(directory, "key.pem");
@@ -29,7 +32,10 @@ async function startWithUsers(context: TestContext, program: string): Promise<{ 
     await wire.call(AUTH, "RoleAdd", { name });
     await wire.call(AUTH, "UserGrantRole", { user: name, role: name });
   }
-  await wire.call(AUTH, "RoleGrantPermission", { name: "app", perm: { permType: 2, key: bytes("app/"), range_end: bytes("app0") } });
+  await wire.call(AUTH, "RoleGrantPermission", {
+    name: "app",
+    perm: { permType: 2, key: bytes("app/"), range_end: bytes("app0") },
+  });
   await wire.call(AUTH, "AuthEnable", {});
   return { address, wire };
 }
@@ -130,13 +136,22 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
     test(`a client logs in again by itself, and asks for tokens before they expire: ${version}`, async (context) => {
       const { address, wire } = await startWithUsers(context, program);
       const options = { endpoints: [address], ...PATIENT };
-      const logIn = async (name: string): Promise<string> => (await wire.call(AUTH, "Authenticate", { name, password: "right" })).token;
+      const logIn = async (name: string): Promise<string> =>
+        (await wire.call(AUTH, "Authenticate", { name, password: "right" })).token;
       for (const auth of [{ username: "app", password: "wrong" }, { token: "wrong" }, { token: () => assert.fail("down") }])
         await assert.rejects(connect({ ...options, auth }), { code: "UNAUTHENTICATED" });
       await assert.rejects(async () => (await connected(context, options)).get("app/k"), { code: "UNAUTHENTICATED" });
       let asked = 0;
-      const byFunction = await connected(context, { ...options, silenceMsMax: 60_000, auth: { token: () => (asked++, logIn("app")) } });
-      const byPassword = await connected(context, { ...options, silenceMsMax: 60_000, auth: { username: "app", password: "right" } });
+      const byFunction = await connected(context, {
+        ...options,
+        silenceMsMax: 60_000,
+        auth: { token: () => (asked++, logIn("app")) },
+      });
+      const byPassword = await connected(context, {
+        ...options,
+        silenceMsMax: 60_000,
+        auth: { username: "app", password: "right" },
+      });
       const byText = await connected(context, { ...options, auth: { token: await logIn("app") } });
       const clients = [byPassword, byFunction];
       const locks = await Promise.all(clients.map((client, at) => client.lock(`app/lock${at}`, { ttlMs: 3_000 })));

@@ -137,7 +137,11 @@ class EtcdLink implements MemberLink {
       this.#letWritesPass(call);
       this.#output.answer(message);
     };
-    const watch = new EtcdWatch(order, { connection: this.#connection, canAskProgress: this.progressRefusal === undefined, answer });
+    const watch = new EtcdWatch(order, {
+      connection: this.#connection,
+      canAskProgress: this.progressRefusal === undefined,
+      answer,
+    });
     this.#watches.set(call, watch);
     if (order.fromRevision === undefined) this.#holdWritesFor(call);
     try {
@@ -200,7 +204,10 @@ class EtcdLink implements MemberLink {
         await this.#readStatus(etcd).catch(() => {}); // The change is made, even if it has removed this member.
         return { kind: "memberChanged", call: call.call };
       default:
-        throw etcdLacks(`maintenance.${call.kind === "inspect" ? "status" : call.kind}`, "what etcdctl gives has another form and meaning");
+        throw etcdLacks(
+          `maintenance.${call.kind === "inspect" ? "status" : call.kind}`,
+          "what etcdctl gives has another form and meaning",
+        );
     }
   }
 

@@ -52,10 +52,22 @@ export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise
 export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promise<FromNode> {
   const { request, bytesMax } = call;
   const limit = bytesMax === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
-  const response = await etcd.ask("KV", "Range", { ...etcdRange(request), limit, serializable: await mayReadLocally(etcd, call) });
+  const response = await etcd.ask("KV", "Range", {
+    ...etcdRange(request),
+    limit,
+    serializable: await mayReadLocally(etcd, call),
+  });
   const { kvs, count, more } = response;
   const revision = request.revision ?? revisionOfResponse(response);
-  return { kind: "range", call: call.call, kvs: writeEtcdKvs(new ByteWriter(), kvs).take(), returned: kvs.length, count, more, revision };
+  return {
+    kind: "range",
+    call: call.call,
+    kvs: writeEtcdKvs(new ByteWriter(), kvs).take(),
+    returned: kvs.length,
+    count,
+    more,
+    revision,
+  };
 }
 
 export async function readEtcdTxn(etcd: EtcdCalls, call: Call<"readTxn">): Promise<FromNode> {
@@ -73,11 +85,21 @@ export async function readEtcdLease(etcd: EtcdCalls, { call, lease, keys: wantsK
     packed.u32(key.length);
     packed.raw(key);
   }
-  return { kind: "lease", call, found: { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length } };
+  return {
+    kind: "lease",
+    call,
+    found: { ttlMs: grantedTTL * 1_000, remainingMs: TTL * 1_000, keys: packed.take(), count: keys.length },
+  };
 }
 
 export async function readEtcdLeases(etcd: EtcdCalls, { call }: Call<"leases">): Promise<FromNode> {
   await etcd.catchUp();
   const ids = (await etcd.ask("Lease", "LeaseLeases", {})).leases.map(({ ID }) => ID);
-  return { kind: "leases", call, count: ids.length, idHigh: Uint32Array.from(ids, leaseHigh), idLow: Uint32Array.from(ids, leaseLow) };
+  return {
+    kind: "leases",
+    call,
+    count: ids.length,
+    idHigh: Uint32Array.from(ids, leaseHigh),
+    idLow: Uint32Array.from(ids, leaseLow),
+  };
 }

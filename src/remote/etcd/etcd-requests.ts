@@ -2,7 +2,13 @@
 import { NO_ID, type MessageInit } from "../../api/schema/messages.ts";
 import { compareBytes, equalBytes, keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
-import { isOneKey, type TxnCommand, type TxnCommandOp, type TxnCompare, type TxnPut } from "../../core/kv/commands/txn-command.ts";
+import {
+  isOneKey,
+  type TxnCommand,
+  type TxnCommandOp,
+  type TxnCompare,
+  type TxnPut,
+} from "../../core/kv/commands/txn-command.ts";
 import { EngineError } from "../../errors.ts";
 
 /** As a key it is the first one, and as the end of a range it means "no end". */
@@ -48,7 +54,15 @@ export function etcdRange(request: RangeRequest): MessageInit<"etcdserverpb.Rang
   };
 }
 
-export function etcdPut({ key, value, lease, ttlMs, prevKv, ignoreValue, ignoreLease }: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
+export function etcdPut({
+  key,
+  value,
+  lease,
+  ttlMs,
+  prevKv,
+  ignoreValue,
+  ignoreLease,
+}: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
   if (ttlMs !== undefined) throw etcdLacks("ttlMs of a key", "make a lease, and put the key with it");
   return { key, value, lease, prev_kv: prevKv, ignore_value: ignoreValue, ignore_lease: ignoreLease };
 }

@@ -118,7 +118,14 @@ export class EtcdWatch {
         const { kvs, more } = page;
         const revision = rest.revision || revisionOfResponse(page);
         this.#register(revision);
-        this.#tell({ what: "reset", reason, revision, bytes: writeEtcdKvs(new ByteWriter(), kvs).take(), count: kvs.length, more });
+        this.#tell({
+          what: "reset",
+          reason,
+          revision,
+          bytes: writeEtcdKvs(new ByteWriter(), kvs).take(),
+          count: kvs.length,
+          more,
+        });
         if (!more) return;
         rest = { start: keyAfter(kvs.at(-1)!.key), revision };
         await this.#credited();
@@ -172,13 +179,20 @@ export class EtcdWatch {
     if (events.length === 0) return;
     this.#events = [];
     this.#eventBytes = 0;
-    this.#tell({ what: "events", revision: events[0]!.kv!.mod_revision, bytes: packEtcdEvents(events), count: events.length, more });
+    this.#tell({
+      what: "events",
+      revision: events[0]!.kv!.mod_revision,
+      bytes: packEtcdEvents(events),
+      count: events.length,
+      more,
+    });
   }
 
   #armProgress(): void {
     const { progressMs } = this.#order;
     this.#timer?.cancel();
-    if (progressMs > 0 && !this.#isClosed) this.#timer = this.etcd.connection.clock.setTimer(progressMs, () => this.requestProgress());
+    if (progressMs > 0 && !this.#isClosed)
+      this.#timer = this.etcd.connection.clock.setTimer(progressMs, () => this.requestProgress());
   }
 
   requestProgress(): void {
@@ -214,5 +228,8 @@ export class EtcdWatch {
 
 /** Returns the error of a watch that etcd has cancelled. Another link cures all but two reasons. */
 function cancellation(reason: string): RpcError {
-  return new RpcError(/permission denied|range is empty/.test(reason) ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE, reason);
+  return new RpcError(
+    /permission denied|range is empty/.test(reason) ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE,
+    reason,
+  );
 }

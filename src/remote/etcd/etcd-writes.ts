@@ -68,7 +68,14 @@ function putOf(reader: command.CommandReader): TxnPut {
 
 function swapOf(reader: command.CommandReader): TxnCommand {
   const target = has(reader, command.FLAG_EXPECTED) ? "value" : "version";
-  const compare: TxnCompare = { where: reader.key(), target, result: "equal", number: 0, value: reader.expected(), lease: undefined };
+  const compare: TxnCompare = {
+    where: reader.key(),
+    target,
+    result: "equal",
+    number: 0,
+    value: reader.expected(),
+    lease: undefined,
+  };
   return { compare: [compare], success: [putOf(reader)], failure: [] };
 }
 

@@ -94,7 +94,11 @@ export class Channel {
     }
   }
 
-  unary<Request, Response>(method: Method<Request, Response, "unary">, request: Request, options?: RpcCallOptions): Promise<Response> {
+  unary<Request, Response>(
+    method: Method<Request, Response, "unary">,
+    request: Request,
+    options?: RpcCallOptions,
+  ): Promise<Response> {
     return this.#rpc.unary(method, request, this.#withToken(options));
   }
 
@@ -131,9 +135,16 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
 /** An etcd tells most of these refusals only by their texts. */
 function isTokenRefused(error: unknown): error is RpcError {
   if (!RpcError.is(error)) return false;
-  return error.code === GrpcStatus.UNAUTHENTICATED || /invalid auth token|user name is empty|revision .* is old/.test(error.message);
+  return (
+    error.code === GrpcStatus.UNAUTHENTICATED || /invalid auth token|user name is empty|revision .* is old/.test(error.message)
+  );
 }
 
 function unauthenticated(cause: RpcError): EngineError {
-  return new EngineError("UNAUTHENTICATED", `the server refuses the credentials: ${cause.message}`, { reason: cause.message }, { cause });
+  return new EngineError(
+    "UNAUTHENTICATED",
+    `the server refuses the credentials: ${cause.message}`,
+    { reason: cause.message },
+    { cause },
+  );
 }

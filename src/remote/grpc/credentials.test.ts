@@ -8,7 +8,14 @@ test("a function for tokens is asked when half of their time is over, and again 
   const scheduler = new SimScheduler();
   const { clock } = new SimProcess(new SimMachine({ name: "client", scheduler }));
   const jwt = `e30.${Buffer.from(JSON.stringify({ exp: clock.wallNow() / 1_000 + 600 })).toString("base64url")}.x`;
-  const answers = [() => jwt, () => assert.fail("down"), () => new Promise<string>(() => {}), () => "bad\n", () => "opaque", () => "next"];
+  const answers = [
+    () => jwt,
+    () => assert.fail("down"),
+    () => new Promise<string>(() => {}),
+    () => "bad\n",
+    () => "opaque",
+    () => "next",
+  ];
   const asked: [number, string | undefined][] = [];
   const token = (): string | Promise<string> => answers[asked.push([Math.round(scheduler.now), credentials.token]) - 1]!();
   const credentials = new Credentials({ auth: { token }, connectTimeoutMs: 2_000, log: () => {} }, clock);

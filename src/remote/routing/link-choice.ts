@@ -139,7 +139,8 @@ export class LinkChoice {
       addresses: this.#candidates(),
       timeoutMs: connectTimeoutMs,
       objection: (link, address) => this.#objection(link, address),
-      onWon: (link, address) => this.#onFound({ link, address, isRestored: this.#isForeign(link) || link.revision < seenRevision }),
+      onWon: (link, address) =>
+        this.#onFound({ link, address, isRestored: this.#isForeign(link) || link.revision < seenRevision }),
       onFailed: (error) => {
         this.problem = error;
         this.#putOff();
@@ -181,7 +182,8 @@ export class LinkChoice {
     this.#better = undefined;
     if (this.#release()) this.#user.onLinkLost(noEndpoint("the client has turned to another member"));
     const { memberId: member, clusterId: cluster } = link.status;
-    if (isRestored) this.#log("warn", "the cluster was restored or replaced", { cluster, revision: link.revision, seen: this.#revision });
+    if (isRestored)
+      this.#log("warn", "the cluster was restored or replaced", { cluster, revision: link.revision, seen: this.#revision });
     if (isRestored) this.#revision = 0;
     this.link = link;
     this.#address = address;

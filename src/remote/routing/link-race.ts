@@ -82,6 +82,7 @@ export class LinkRace {
     if (EngineError.is(error, "UNAUTHENTICATED")) this.#refusal = error;
     this.#reasons.push(`${address}: ${messageOf(error)}`);
     this.#dialNext();
-    if (this.#attempts.size === 0) this.#options.onFailed(this.#refusal ?? noEndpoint(`no endpoint answers (${this.#reasons.join("; ")})`));
+    if (this.#attempts.size === 0)
+      this.#options.onFailed(this.#refusal ?? noEndpoint(`no endpoint answers (${this.#reasons.join("; ")})`));
   }
 }

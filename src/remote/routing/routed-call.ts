@@ -41,7 +41,8 @@ export class RoutedCall implements Timed {
   /** Throws unless the answer is one that this call can get. It has come over the network. */
   check(answer: FromNode): void {
     const { kind } = this.call;
-    if (answer.kind !== "failed" && answer.kind !== (ANSWER_KINDS[kind] ?? kind)) throw new TypeError(`it does not fit a call "${kind}"`);
+    if (answer.kind !== "failed" && answer.kind !== (ANSWER_KINDS[kind] ?? kind))
+      throw new TypeError(`it does not fit a call "${kind}"`);
   }
 
   /** Says whether only a member with a leader can answer it. */

@@ -199,7 +199,8 @@ export class Router implements LinkUser {
       },
       failed: ({ code, message, details }) => {
         this.#isOpeningSession = false;
-        if (code !== "TIMEOUT") for (const routed of this.#waitingChanges) this.#fail(routed, new EngineError(code, message, details));
+        if (code !== "TIMEOUT")
+          for (const routed of this.#waitingChanges) this.#fail(routed, new EngineError(code, message, details));
       },
     });
   }

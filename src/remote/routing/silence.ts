@@ -18,7 +18,12 @@ export interface SilenceOptions {
 }
 
 /** `isAwaited` tells whether calls wait for the link. Returns the function that ends the watching. */
-export function watchSilence(link: MemberLink, options: SilenceOptions, isAwaited: () => boolean, onDead: () => void): () => void {
+export function watchSilence(
+  link: MemberLink,
+  options: SilenceOptions,
+  isAwaited: () => boolean,
+  onDead: () => void,
+): () => void {
   const { clock, silenceMsMax, connectTimeoutMs } = options;
   const lookMs = Math.min(silenceMsMax, connectTimeoutMs) / LOOKS;
   let { heard } = link;
@@ -30,7 +35,8 @@ export function watchSilence(link: MemberLink, options: SilenceOptions, isAwaite
     silentMs = link.heard === heard ? silentMs + lookMs : 0;
     isPinged &&= silentMs > 0;
     heard = link.heard;
-    if (silentMs + lookMs >= silenceMsMax || (isPinged && isAwaited() && sincePingMs >= connectTimeoutMs * PING_SHARE)) return onDead();
+    if (silentMs + lookMs >= silenceMsMax || (isPinged && isAwaited() && sincePingMs >= connectTimeoutMs * PING_SHARE))
+      return onDead();
     timer = clock.setTimer(lookMs, look);
     // An etcd tells its leader only when it is asked. So pings also leave while answers come.
     const isDue = sincePingMs >= silenceMsMax / 3 || !link.status.ready || (silentMs > 0 && isAwaited());

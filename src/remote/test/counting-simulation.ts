@@ -24,7 +24,10 @@ export async function simulate(seed: number): Promise<number> {
     }
   };
   try {
-    const options = { timeoutMs: 50_000, log: ({ message }: { message: string }) => void (connections += Number(message === "connected")) };
+    const options = {
+      timeoutMs: 50_000,
+      log: ({ message }: { message: string }) => void (connections += Number(message === "connected")),
+    };
     const clients = [await cluster.connect(options), await cluster.connect(options)];
     const watched = Promise.all(clients.map(watchToTheEnd));
     const counted = Promise.all([...clients, ...clients].map(count));

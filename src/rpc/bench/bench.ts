@@ -162,7 +162,11 @@ interface Row {
 }
 
 function row(name: string, required: Readonly<Record<string, number>>): Row {
-  return { name, ours: [], others: new Map(Object.entries(required).map(([other, ratio]) => [other, { rates: [], required: ratio }])) };
+  return {
+    name,
+    ours: [],
+    others: new Map(Object.entries(required).map(([other, ratio]) => [other, { rates: [], required: ratio }])),
+  };
 }
 
 const throughput = row("unary, 10 connections by 100 streams", { "grpc-js": 8, "node-http2": 6 });
@@ -185,7 +189,11 @@ for (let round = 0; round <= rounds; round++) {
     await measure(latency, name, unaryRate(server, 1, 1));
     if (name === "node-http2") continue;
     await measure(streaming, name, streamRate(server));
-    await measure(pair, name, name === "ours" ? ourLoad(server, 1, 100, seconds * 1000) : grpcJsLoad(server, 100, seconds * 1000));
+    await measure(
+      pair,
+      name,
+      name === "ours" ? ourLoad(server, 1, 100, seconds * 1000) : grpcJsLoad(server, 100, seconds * 1000),
+    );
   }
 }
 
@@ -196,7 +204,9 @@ for (const { name, ours, others } of [throughput, latency, streaming, pair]) {
     const ratios = rates.map((rate, i) => ours[i]! / rate);
     const range = `${Math.min(...ratios).toFixed(1)} to ${Math.max(...ratios).toFixed(1)}`;
     const verdict = median(ratios) >= required ? "ok" : "MISSED";
-    print(`  ${median(ratios).toFixed(1)} times ${other} (${Math.round(median(rates))}), range ${range}, required ${required}: ${verdict}`);
+    print(
+      `  ${median(ratios).toFixed(1)} times ${other} (${Math.round(median(rates))}), range ${range}, required ${required}: ${verdict}`,
+    );
   }
 }
 for (const server of servers.values()) server.child.disconnect();

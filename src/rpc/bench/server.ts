@@ -27,7 +27,14 @@ const MESSAGE: Buffer = Buffer.alloc(64, 7);
 /** The method as our stack needs it. */
 export function emptyMethod(): Method<Uint8Array, Uint8Array, "unary"> {
   const same = (bytes: Uint8Array): Uint8Array => bytes;
-  return { path: EMPTY_PATH, kind: "unary", encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same };
+  return {
+    path: EMPTY_PATH,
+    kind: "unary",
+    encodeRequest: same,
+    decodeRequest: same,
+    encodeResponse: same,
+    decodeResponse: same,
+  };
 }
 
 async function serveOurs(): Promise<number> {
@@ -64,7 +71,10 @@ async function serveGrpcJs(): Promise<number> {
     send();
   };
   server.addService(
-    { Empty: { path: EMPTY_PATH, responseStream: false, ...codec }, Stream: { path: STREAM_PATH, responseStream: true, ...codec } },
+    {
+      Empty: { path: EMPTY_PATH, responseStream: false, ...codec },
+      Stream: { path: STREAM_PATH, responseStream: true, ...codec },
+    },
     { Empty: unary, Stream: stream },
   );
   return new Promise((resolve, reject) => {

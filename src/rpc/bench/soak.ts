@@ -99,7 +99,9 @@ await connectMany(connections);
 const after = await memoryInUse();
 const megabytes = (bytes: number): string => `${(bytes / 1_000_000).toFixed(2)} MB`;
 print(`${calls} calls in ${(callsMs / 1000).toFixed(1)} s: ${megabytes(before)} in use before, ${megabytes(afterCalls)} after`);
-print(`${connections} connections in ${((performance.now() - startMs - callsMs) / 1000).toFixed(1)} s: ${megabytes(after)} in use after`);
+print(
+  `${connections} connections in ${((performance.now() - startMs - callsMs) / 1000).toFixed(1)} s: ${megabytes(after)} in use after`,
+);
 const isFlat =
   after - before < GROWTH_BYTES_MAX && afterCalls - before < GROWTH_BYTES_MAX && server.runningCalls === 0 && client.calls === 0;
 print(isFlat ? "memory is flat" : "MEMORY GREW");

@@ -25,7 +25,9 @@ export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddres
   const parts = /^(\[[0-9a-fA-F:.]+\]|[^:/\s]+):([0-9]{1,5})$/.exec(rest);
   const port = parts === null ? 0 : Number(parts[2]);
   if (parts === null || port < 1 || port > 65_535) {
-    throw new TypeError(`not an endpoint: ${JSON.stringify(text)}; write "host:port", "https://host:port", "[::1]:port" or "unix:/path"`);
+    throw new TypeError(
+      `not an endpoint: ${JSON.stringify(text)}; write "host:port", "https://host:port", "[::1]:port" or "unix:/path"`,
+    );
   }
   const isTls = scheme === null ? isTlsGiven : scheme[1] === "https";
   return { host: parts[1]!.replace(/^\[|\]$/g, ""), port, path: undefined, isTls, authority: rest };

@@ -83,7 +83,10 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (signal !== undefined) {
       this.#onAbort = () =>
         this.#settle(
-          new RpcError(GrpcStatus.CANCELLED, "the call was aborted", { cause: signal.reason, mayHaveRun: this.#stream !== undefined }),
+          new RpcError(GrpcStatus.CANCELLED, "the call was aborted", {
+            cause: signal.reason,
+            mayHaveRun: this.#stream !== undefined,
+          }),
         );
       if (signal.aborted) this.#onAbort();
       else signal.addEventListener("abort", this.#onAbort, { once: true });
@@ -150,7 +153,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#attempts++;
     const hasDeadline = this.deadlineAtMs !== Number.POSITIVE_INFINITY;
     const headers = this.options?.headers;
-    const fields = hasDeadline ? ["grpc-timeout", formatTimeout(this.deadlineAtMs - performance.now()), ...(headers ?? [])] : headers;
+    const fields = hasDeadline
+      ? ["grpc-timeout", formatTimeout(this.deadlineAtMs - performance.now()), ...(headers ?? [])]
+      : headers;
     this.#giveEarly();
     this.#memory = connection.memory;
     const stream = connection.http2.openStream(this);
@@ -192,7 +197,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     } else if (block.oversized) {
       this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "the response's headers are larger than the limit"));
     } else if (head.encoding !== "identity") {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, `the server sends an encoding that was not offered: ${head.encoding.slice(0, 64)}`));
+      this.#settle(
+        new RpcError(GrpcStatus.INTERNAL, `the server sends an encoding that was not offered: ${head.encoding.slice(0, 64)}`),
+      );
     } else {
       this.#headReceived = true;
       this.#forgetRequest();
@@ -219,7 +226,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       message = this.method.decodeResponse(bytes);
     } catch (error) {
       this.#settle(
-        RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "the response message cannot be decoded", { cause: error }),
+        RpcError.is(error)
+          ? error
+          : new RpcError(GrpcStatus.INTERNAL, "the response message cannot be decoded", { cause: error }),
       );
       return false;
     }

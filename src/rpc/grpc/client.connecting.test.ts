@@ -108,7 +108,16 @@ test("After a GOAWAY, calls beyond its last stream are sent again on a new conne
       // The second connection receives one call and then ends.
       if (first === undefined) return;
       peer.send(frame(goaway, 0, 0, Buffer.concat([number32(1), number32(0)])));
-      const block = peer.block(":status", "200", "content-type", "application/grpc", "grpc-status", "9", "grpc-message", "served");
+      const block = peer.block(
+        ":status",
+        "200",
+        "content-type",
+        "application/grpc",
+        "grpc-status",
+        "9",
+        "grpc-message",
+        "served",
+      );
       peer.send(frame(headers, 5, 1, block));
     })();
   });

@@ -28,7 +28,11 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
   ["sends a malformed block", GrpcStatus.INTERNAL, () => [frame(headers, 4, 1, [0x80])]],
   ["sends a frame too large", GrpcStatus.INTERNAL, () => [frame(data, 0, 1, new Uint8Array(20_000))]],
   ["sends a response without :status", GrpcStatus.INTERNAL, (peer) => [frame(headers, 4, 1, peer.block("x-a", "b"))]],
-  ["sends a request as response", GrpcStatus.INTERNAL, (peer) => [frame(headers, 4, 1, peer.block(":status", "200", ":path", "/"))]],
+  [
+    "sends a request as response",
+    GrpcStatus.INTERNAL,
+    (peer) => [frame(headers, 4, 1, peer.block(":status", "200", ":path", "/"))],
+  ],
   ["ends without trailers", GrpcStatus.INTERNAL, (peer) => [head(peer), frame(data, 1, 1, [0, 0, 0, 0, 0])]],
   [
     "ends within a message",
@@ -36,13 +40,21 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
     (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 9, 1]), frame(headers, 5, 1, peer.block("grpc-status", "0"))],
   ],
   ["ends without a message", GrpcStatus.INTERNAL, (peer) => [head(peer), frame(headers, 5, 1, peer.block("grpc-status", "0"))]],
-  ["sends two messages to a unary call", GrpcStatus.INTERNAL, (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0])]],
+  [
+    "sends two messages to a unary call",
+    GrpcStatus.INTERNAL,
+    (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0])],
+  ],
   [
     "answers without a status",
     GrpcStatus.UNKNOWN,
     (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0]), frame(headers, 5, 1, peer.block("x-a", "b"))],
   ],
-  ["answers in HTML", GrpcStatus.UNKNOWN, (peer) => [frame(headers, 4, 1, peer.block(":status", "200", "content-type", "text/html"))]],
+  [
+    "answers in HTML",
+    GrpcStatus.UNKNOWN,
+    (peer) => [frame(headers, 4, 1, peer.block(":status", "200", "content-type", "text/html"))],
+  ],
   ["answers with 503", GrpcStatus.UNAVAILABLE, (peer) => [frame(headers, 5, 1, peer.block(":status", "503"))]],
   [
     "answers with 404 and a body",
@@ -54,7 +66,11 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
     GrpcStatus.INTERNAL,
     (peer) => [frame(headers, 4, 1, peer.block(":status", "200", "content-type", "application/grpc", "grpc-encoding", "br"))],
   ],
-  ["claims a huge message", GrpcStatus.RESOURCE_EXHAUSTED, (peer) => [head(peer), frame(data, 0, 1, [0, 0xff, 0xff, 0xff, 0xff])]],
+  [
+    "claims a huge message",
+    GrpcStatus.RESOURCE_EXHAUSTED,
+    (peer) => [head(peer), frame(data, 0, 1, [0, 0xff, 0xff, 0xff, 0xff])],
+  ],
   [
     "sends huge headers",
     GrpcStatus.RESOURCE_EXHAUSTED,
@@ -62,7 +78,11 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
   ],
   ["goes away with an error", GrpcStatus.UNAVAILABLE, () => [frame(goaway, 0, 0, Buffer.concat([number32(0), number32(2)]))]],
   ["is calmed", GrpcStatus.RESOURCE_EXHAUSTED, () => [frame(rstStream, 0, 1, number32(Http2ErrorCode.ENHANCE_YOUR_CALM))]],
-  ["floods with pings", GrpcStatus.RESOURCE_EXHAUSTED, () => Array.from({ length: 3000 }, () => frame(ping, 0, 0, new Uint8Array(8)))],
+  [
+    "floods with pings",
+    GrpcStatus.RESOURCE_EXHAUSTED,
+    () => Array.from({ length: 3000 }, () => frame(ping, 0, 0, new Uint8Array(8))),
+  ],
 ];
 
 function head(peer: RawPeer): Buffer {
@@ -147,7 +167,9 @@ test("Late data for a cancelled call is free up to the size of its window, and i
       else speakOn = () => peer.send(frame(data, 0, id, grpcMessage(new Uint8Array(7))));
     });
   });
-  const client = startClient(context, port, { limits: { streamWindowBytes: 100_000, controlFramesBurst: 100, controlFramesPerSecond: 0 } });
+  const client = startClient(context, port, {
+    limits: { streamWindowBytes: 100_000, controlFramesBurst: 100, controlFramesPerSecond: 0 },
+  });
   const call = client.stream(Chat);
   const reader = call[Symbol.asyncIterator]();
   await reader.next();

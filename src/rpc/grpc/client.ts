@@ -114,7 +114,11 @@ export class RpcClient implements CallOwner {
   }
 
   /** Calls a method with one request and one response. Rejects with an RpcError. */
-  unary<Request, Response>(method: Method<Request, Response, "unary">, request: Request, options?: RpcCallOptions): Promise<Response> {
+  unary<Request, Response>(
+    method: Method<Request, Response, "unary">,
+    request: Request,
+    options?: RpcCallOptions,
+  ): Promise<Response> {
     const call = new ClientCall(this, method, options);
     const response = call.response();
     this.#begin(call, request);
@@ -223,7 +227,9 @@ export class RpcClient implements CallOwner {
       try {
         call.sendOnly(request as Request);
       } catch (error) {
-        call.fail(new RpcError(GrpcStatus.INTERNAL, "the request message cannot be encoded", { cause: error, mayHaveRun: false }));
+        call.fail(
+          new RpcError(GrpcStatus.INTERNAL, "the request message cannot be encoded", { cause: error, mayHaveRun: false }),
+        );
         return;
       }
       // The call has failed, because its request is too large for the memory of waiting requests.

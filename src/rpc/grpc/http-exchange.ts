@@ -93,7 +93,8 @@ export class HttpExchange implements StreamListener {
    */
   respond(status: number, headers: Readonly<Record<string, string>>, body?: Uint8Array): void {
     if (this.#headSent) throw new Error("the response's head was already sent");
-    if (!Number.isInteger(status) || status < 200 || status > 599) throw new RangeError(`not a valid status for a response: ${status}`);
+    if (!Number.isInteger(status) || status < 200 || status > 599)
+      throw new RangeError(`not a valid status for a response: ${status}`);
     const fields = [":status", String(status)];
     for (const [name, value] of Object.entries(headers)) {
       const lower = name.toLowerCase();

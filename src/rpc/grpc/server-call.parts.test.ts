@@ -93,7 +93,9 @@ test("Messages are read correctly however their bytes are divided into frames, a
       fc.array(fc.tuple(fc.uint8Array({ maxLength: 50 }), fc.boolean()), { maxLength: 8 }),
       fc.array(fc.integer({ min: 1, max: 40 }), { minLength: 1 }),
       (messages, cuts) => {
-        const bytes = Buffer.concat(messages.map(([message, zip]) => grpcMessage(zip ? gzipSync(message) : message, zip ? 1 : 0)));
+        const bytes = Buffer.concat(
+          messages.map(([message, zip]) => grpcMessage(zip ? gzipSync(message) : message, zip ? 1 : 0)),
+        );
         const chunks: Buffer[] = [];
         for (let at = 0, i = 0; at < bytes.length; i++) {
           const length = cuts[i % cuts.length]!;
@@ -121,7 +123,12 @@ for (const [name, chunk, code, options] of [
   ["compression that is malformed", grpcMessage(Buffer.from("no gzip"), 1), 13, { isCompressed: true }],
   ["a length above the limit", Buffer.from([0, 0, 0, 0, 11]), 8, { bytesMax: 10 }],
   ["inflated bytes above the limit", grpcMessage(gzipSync(Buffer.alloc(1000)), 1), 8, { isCompressed: true, bytesMax: 500 }],
-  ["more than the budget", Buffer.concat([Buffer.from([0, 0, 0, 40, 0]), Buffer.alloc(5000)]), 8, { budget: new MemoryBudget(4500) }],
+  [
+    "more than the budget",
+    Buffer.concat([Buffer.from([0, 0, 0, 40, 0]), Buffer.alloc(5000)]),
+    8,
+    { budget: new MemoryBudget(4500) },
+  ],
 ] as const) {
   test(`A reader refuses ${name}`, () => {
     const result = read([chunk], options);

@@ -343,7 +343,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     } catch (error) {
       const failure = statusOfFailure(error);
       const isOutOfMemory = failure.code === GrpcStatus.RESOURCE_EXHAUSTED;
-      this.fail(isOutOfMemory ? failure : new RpcError(GrpcStatus.INTERNAL, "the response message cannot be encoded", { cause: error }));
+      this.fail(
+        isOutOfMemory ? failure : new RpcError(GrpcStatus.INTERNAL, "the response message cannot be encoded", { cause: error }),
+      );
       return undefined;
     }
   }

@@ -94,18 +94,28 @@ export class ServerSession {
       this.#connection.refuseStream(stream);
       return IGNORING_LISTENER;
     }
-    if (owner.running >= owner.callsMax) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many calls at the same time");
-    if (block.oversized) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the request's headers are larger than the limit");
+    if (owner.running >= owner.callsMax)
+      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many calls at the same time");
+    if (block.oversized)
+      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the request's headers are larger than the limit");
     const registration = owner.registrations.get(head.path);
-    if (registration === undefined) return this.#refuse(stream, GrpcStatus.UNIMPLEMENTED, `unknown method ${head.path.slice(0, 256)}`);
+    if (registration === undefined)
+      return this.#refuse(stream, GrpcStatus.UNIMPLEMENTED, `unknown method ${head.path.slice(0, 256)}`);
     if (head.encoding !== "identity" && head.encoding !== "gzip") {
       const fields = ["grpc-accept-encoding", "identity,gzip"];
-      return this.#refuse(stream, GrpcStatus.UNIMPLEMENTED, `grpc-encoding ${head.encoding.slice(0, 64)} is not supported`, fields);
+      return this.#refuse(
+        stream,
+        GrpcStatus.UNIMPLEMENTED,
+        `grpc-encoding ${head.encoding.slice(0, 64)} is not supported`,
+        fields,
+      );
     }
     const { timeoutMs } = head;
-    if (timeoutMs !== undefined && Number.isNaN(timeoutMs)) return this.#refuse(stream, GrpcStatus.INTERNAL, "a malformed grpc-timeout");
+    if (timeoutMs !== undefined && Number.isNaN(timeoutMs))
+      return this.#refuse(stream, GrpcStatus.INTERNAL, "a malformed grpc-timeout");
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!this.memory.take(heldBytes)) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the open calls take too much memory");
+    if (!this.memory.take(heldBytes))
+      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the open calls take too much memory");
     const call = new ServerCall(stream, this, registration, block, heldBytes);
     if (timeoutMs !== undefined) {
       call.deadlineAtMs = performance.now() + timeoutMs;

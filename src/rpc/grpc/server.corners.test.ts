@@ -26,7 +26,10 @@ test("Trailers of a request end it", async (context) => {
     [1, "Echo"],
     [3, "Count"],
   ] as const) {
-    peer.send(frame(headers, END_HEADERS, id, peer.request(`/test.Raw/${method}`)), frame(data, 0, id, grpcMessage(Buffer.alloc(7))));
+    peer.send(
+      frame(headers, END_HEADERS, id, peer.request(`/test.Raw/${method}`)),
+      frame(data, 0, id, grpcMessage(Buffer.alloc(7))),
+    );
     peer.send(frame(headers, END_HEADERS | END_STREAM, id, peer.block("x-a", "b")));
     assert.equal((await peer.headers(id))?.get(":status"), "200");
     assert.equal((await peer.headers(id))?.get("grpc-status"), "0");
@@ -136,7 +139,10 @@ test("Responses that clients do not accept are bounded for all connections toget
   await until(() => peers[0]!.isClosed && peers[1]!.isClosed);
   const client = startClient(context, port);
   await client.unary(Echo, EMPTY);
-  last.send(frame(headers, END_HEADERS, 3, last.request("/test.Raw/Echo")), frame(data, END_STREAM, 3, grpcMessage(Buffer.alloc(10_000))));
+  last.send(
+    frame(headers, END_HEADERS, 3, last.request("/test.Raw/Echo")),
+    frame(data, END_STREAM, 3, grpcMessage(Buffer.alloc(10_000))),
+  );
   last.send(frame(windowUpdate, 0, 3, number32(100_000)));
   assert.equal((await last.headers(3))?.get(":status"), "200");
   assert.equal((await last.headers(3))?.get("grpc-status"), "0");

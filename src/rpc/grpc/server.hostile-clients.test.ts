@@ -39,12 +39,17 @@ const FLOODS: readonly (readonly [string, (peer: RawPeer, i: number) => Uint8Arr
   ["frames of an unknown type", () => frame(0x99, 0, 0)],
   ["WINDOW_UPDATEs", () => frame(windowUpdate, 0, 0, number32(1))],
   ["empty DATA", (peer, i) => (i === 0 ? open(peer, "Count") : frame(data, 0, 1))],
-  ["DATA that is all padding", (peer, i) => (i === 0 ? open(peer, "Count") : frame(data, 8, 1, Buffer.alloc(256, 255).fill(255, 0, 1)))],
+  [
+    "DATA that is all padding",
+    (peer, i) => (i === 0 ? open(peer, "Count") : frame(data, 8, 1, Buffer.alloc(256, 255).fill(255, 0, 1))),
+  ],
   [
     "DATA for a stream that was reset",
     (peer, i) =>
       // The first frame is free, because the window of the stream allowed it before the reset.
-      i === 0 ? Buffer.concat([open(peer, "Count"), frame(headers, END_HEADERS, 1, peer.block("a", "b"))]) : frame(data, 0, 1, LARGE),
+      i === 0
+        ? Buffer.concat([open(peer, "Count"), frame(headers, END_HEADERS, 1, peer.block("a", "b"))])
+        : frame(data, 0, 1, LARGE),
   ],
   [
     "RST_STREAM for a stream that is over",
@@ -78,7 +83,9 @@ test("Useful work pays for control frames, so a peer may acknowledge each messag
 });
 
 test("Rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and the number of running handlers is bounded", async (context) => {
-  const { port, server } = await startServer(context, { limits: { resetsBurst: 200, resetsPerSecond: 0, concurrentStreamsMax: 10 } });
+  const { port, server } = await startServer(context, {
+    limits: { resetsBurst: 200, resetsPerSecond: 0, concurrentStreamsMax: 10 },
+  });
   let runningMax = 0;
   server.add({ ...Echo, path: "/test.Raw/Stubborn" }, () => {
     runningMax = Math.max(runningMax, server.runningCalls);
@@ -144,10 +151,28 @@ test("Headers above headerListBytesMax make their call fail, and the connection 
   peer.destroy();
 });
 
-const SILENCES: readonly (readonly [string, number | "closed", RpcServerOptions["limits"], (peer: RawPeer) => Uint8Array[], boolean])[] = [
+const SILENCES: readonly (readonly [
+  string,
+  number | "closed",
+  RpcServerOptions["limits"],
+  (peer: RawPeer) => Uint8Array[],
+  boolean,
+])[] = [
   ["sends nothing (handshakeTimeoutMs)", "closed", { handshakeTimeoutMs: 60 }, () => [], false],
-  ["sends half a preface (handshakeTimeoutMs)", "closed", { handshakeTimeoutMs: 60 }, () => [CLIENT_PREFACE.subarray(0, 10)], false],
-  ["sends no SETTINGS (handshakeTimeoutMs)", Http2ErrorCode.SETTINGS_TIMEOUT, { handshakeTimeoutMs: 60 }, () => [CLIENT_PREFACE], false],
+  [
+    "sends half a preface (handshakeTimeoutMs)",
+    "closed",
+    { handshakeTimeoutMs: 60 },
+    () => [CLIENT_PREFACE.subarray(0, 10)],
+    false,
+  ],
+  [
+    "sends no SETTINGS (handshakeTimeoutMs)",
+    Http2ErrorCode.SETTINGS_TIMEOUT,
+    { handshakeTimeoutMs: 60 },
+    () => [CLIENT_PREFACE],
+    false,
+  ],
   [
     "never acknowledges our SETTINGS (handshakeTimeoutMs)",
     Http2ErrorCode.SETTINGS_TIMEOUT,
@@ -162,7 +187,13 @@ const SILENCES: readonly (readonly [string, number | "closed", RpcServerOptions[
     (peer) => [open(peer, "Count"), frame(data, 0, 1, Buffer.alloc(50)).subarray(0, 20)],
     true,
   ],
-  ["sends half a frame header (frameTimeoutMs)", Http2ErrorCode.ENHANCE_YOUR_CALM, { frameTimeoutMs: 60 }, () => [Buffer.alloc(4)], true],
+  [
+    "sends half a frame header (frameTimeoutMs)",
+    Http2ErrorCode.ENHANCE_YOUR_CALM,
+    { frameTimeoutMs: 60 },
+    () => [Buffer.alloc(4)],
+    true,
+  ],
   [
     "never ends a header block (frameTimeoutMs)",
     Http2ErrorCode.ENHANCE_YOUR_CALM,
@@ -170,7 +201,13 @@ const SILENCES: readonly (readonly [string, number | "closed", RpcServerOptions[
     () => [frame(headers, 0, 1, [0x82])],
     true,
   ],
-  ["answers no ping (keepaliveTimeMs, keepaliveTimeoutMs)", "closed", { keepaliveTimeMs: 60, keepaliveTimeoutMs: 60 }, () => [], true],
+  [
+    "answers no ping (keepaliveTimeMs, keepaliveTimeoutMs)",
+    "closed",
+    { keepaliveTimeMs: 60, keepaliveTimeoutMs: 60 },
+    () => [],
+    true,
+  ],
 ];
 
 for (const [name, code, limits, parts, greet] of SILENCES) {

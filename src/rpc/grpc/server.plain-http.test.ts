@@ -42,7 +42,8 @@ test("An HTTP/1.1 request reaches its server complete, even if it arrives byte b
     });
   });
   const { port, server } = await startServer(context, { http1 });
-  const whole = "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhelloGET /b HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+  const whole =
+    "POST /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhelloGET /b HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
   for (const step of [1, 3, whole.length]) {
     const socket = socketOf(context, port);
     const reading = readAll(socket);
@@ -138,7 +139,9 @@ test("A body in frames of one byte takes no more memory than one in a single fra
   const length = 100_000;
   const heapBefore = process.memoryUsage().heapUsed;
   for (let sent = 0; sent < length; sent += 10_000) {
-    peer.send(Buffer.concat(Array.from({ length: 10_000 }, (_, i) => frame(data, sent + i === length - 1 ? 1 : 0, 1, [i & 0xff]))));
+    peer.send(
+      Buffer.concat(Array.from({ length: 10_000 }, (_, i) => frame(data, sent + i === length - 1 ? 1 : 0, 1, [i & 0xff]))),
+    );
     assert.equal(await peer.sync(), true);
   }
   assert.equal(body?.length, length);

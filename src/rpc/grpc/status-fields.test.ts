@@ -30,7 +30,8 @@ test("Timeouts are read in every unit, and other texts are refused", () => {
   ] as const) {
     assert.equal(parseTimeout(text), ms);
   }
-  for (const text of ["", "m", "1", "1s", "-1m", "1.5S", "123456789m", " 1m", "1m "]) assert.equal(parseTimeout(text), undefined, text);
+  for (const text of ["", "m", "1", "1s", "-1m", "1.5S", "123456789m", " 1m", "1m "])
+    assert.equal(parseTimeout(text), undefined, text);
 });
 
 test("An encoded timeout is never shorter than the given one, and at most a little longer", () => {
@@ -61,7 +62,8 @@ test("Every status message is decoded unchanged, and its encoding is a valid hea
 test("A content type is gRPC with or without a suffix", () => {
   for (const good of ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"])
     assert.equal(isGrpcContentType(good), true);
-  for (const bad of ["application/grpc-web", "application/grpcfoo", "application/json", ""]) assert.equal(isGrpcContentType(bad), false);
+  for (const bad of ["application/grpc-web", "application/grpcfoo", "application/json", ""])
+    assert.equal(isGrpcContentType(bad), false);
 });
 
 test("The head of a request is interpreted once for each header block", () => {

@@ -93,7 +93,8 @@ export function statusOfFailure(error: unknown): RpcError {
   if (RpcError.is(error)) return error;
   // V8 and Node.js have no code for it.
   const isOutOfMemory =
-    error instanceof RangeError && /allocation failed|Invalid (string|array|array buffer|typed array) length/i.test(error.message);
+    error instanceof RangeError &&
+    /allocation failed|Invalid (string|array|array buffer|typed array) length/i.test(error.message);
   return isOutOfMemory
     ? new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "no memory is left for the answer", { cause: error })
     : new RpcError(GrpcStatus.UNKNOWN, "the handler failed");

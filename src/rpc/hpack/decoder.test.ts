@@ -30,7 +30,9 @@ function encode(encoder: HpackEncoder, fields: readonly [string, string][], repe
 
 test("The RFC's examples of single representations decode (RFC 7541 C.2)", () => {
   const decoder = newDecoder();
-  assert.deepEqual(pairs(decodeHex(decoder, "400a637573746f6d2d6b65790d637573746f6d2d686561646572")), [["custom-key", "custom-header"]]);
+  assert.deepEqual(pairs(decodeHex(decoder, "400a637573746f6d2d6b65790d637573746f6d2d686561646572")), [
+    ["custom-key", "custom-header"],
+  ]);
   assert.equal(decoder.tableBytes, 55);
   assert.deepEqual(pairs(decodeHex(newDecoder(), "040c2f73616d706c652f70617468")), [[":path", "/sample/path"]]);
   assert.deepEqual(pairs(decodeHex(newDecoder(), "100870617373776f726406736563726574")), [["password", "secret"]]);
@@ -317,7 +319,8 @@ test("Any bytes give a block or an error, and the table never exceeds its size",
 
 test("Names and values with forbidden characters are recognised", () => {
   for (const good of ["a", "x-y_z.0", ":path"]) assert.equal(isHeaderNameValid(good), true, good);
-  for (const bad of ["", ":", "A", "a b", "a:b", "a\u0000", "\u007f", "a\u0080"]) assert.equal(isHeaderNameValid(bad), false, bad);
+  for (const bad of ["", ":", "A", "a b", "a:b", "a\u0000", "\u007f", "a\u0080"])
+    assert.equal(isHeaderNameValid(bad), false, bad);
   for (const good of ["", "a b", "\u00ff", "a\tb"]) assert.equal(isHeaderValueValid(good), true, good);
   for (const bad of [" a", "a ", "\ta", "a\u0000", "a\r\nb", "\n"]) assert.equal(isHeaderValueValid(bad), false, bad);
 });

@@ -7,7 +7,14 @@
  * table entries are remembered. So the requests of a busy connection, which repeat, are decoded by
  * comparing bytes.
  */
-import { HeaderBlock, HeaderField, headerFieldBytes, headerNameOf, isHeaderNameValid, isHeaderValueValid } from "./header-field.ts";
+import {
+  HeaderBlock,
+  HeaderField,
+  headerFieldBytes,
+  headerNameOf,
+  isHeaderNameValid,
+  isHeaderValueValid,
+} from "./header-field.ts";
 import { huffmanDecode, huffmanDecodedBytesMax } from "./huffman.ts";
 import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
 

@@ -19,7 +19,13 @@ const INDEXED_FIELD_BYTES_MAX = 512;
 const RECENT_NAMES_MAX = 64;
 
 const SECRET: ReadonlySet<string> = new Set(["authorization", "proxy-authorization", "cookie", "set-cookie", "token"]);
-const NEVER_REPEATS: ReadonlySet<string> = new Set(["grpc-timeout", "grpc-message", "content-length", "traceparent", "tracestate"]);
+const NEVER_REPEATS: ReadonlySet<string> = new Set([
+  "grpc-timeout",
+  "grpc-message",
+  "content-length",
+  "traceparent",
+  "tracestate",
+]);
 
 /**
  * Fields that one connection sends again and again. Their bytes are kept once they only refer to

@@ -106,7 +106,8 @@ export class Http2Connection {
     this.sender = new Sender(socket, this.#turn, limits, this.controlBudget, {
       onDirty: () => this.#onDirty(),
       onLocalEnd: (stream) => this.onLocalEnd(stream),
-      onQueueFull: (stream) => this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "more data waits to be sent than the limit"),
+      onQueueFull: (stream) =>
+        this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "more data waits to be sent than the limit"),
     });
     this.receiveWindow = new ReceiveWindow(limits);
     this.#reader = new Http2FrameReader(new FrameRules(this));
@@ -245,7 +246,8 @@ export class Http2Connection {
    */
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean {
     for (let bytes = inflatedBytes - compressedBytes * 64; bytes >= 262_144; bytes -= 262_144) {
-      if (!this.controlBudget.spend()) return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "compressed messages that expand too much");
+      if (!this.controlBudget.spend())
+        return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "compressed messages that expand too much");
     }
     return true;
   }
@@ -288,7 +290,10 @@ export class Http2Connection {
 
   /** Server: opens a stream for a request with a valid head. */
   onRequest(id: number, block: HeaderBlock, end: boolean): Stream {
-    const stream = new Stream(this, id, IGNORING_LISTENER, { send: this.sender.initialWindow, receive: this.limits.streamWindowBytes });
+    const stream = new Stream(this, id, IGNORING_LISTENER, {
+      send: this.sender.initialWindow,
+      receive: this.limits.streamWindowBytes,
+    });
     stream.headReceived = true;
     stream.remoteEnded = end;
     this.streams.set(id, stream);
@@ -370,7 +375,12 @@ export class Http2Connection {
     const settings: number[] = [];
     if (this.isServer) settings.push(Http2Setting.maxConcurrentStreams, limits.concurrentStreamsMax);
     else settings.push(Http2Setting.enablePush, 0);
-    settings.push(Http2Setting.initialWindowSize, limits.streamWindowBytes, Http2Setting.maxHeaderListSize, limits.headerListBytesMax);
+    settings.push(
+      Http2Setting.initialWindowSize,
+      limits.streamWindowBytes,
+      Http2Setting.maxHeaderListSize,
+      limits.headerListBytesMax,
+    );
     sender.settings(settings);
     const more = limits.connectionWindowBytes - WINDOW_BYTES_DEFAULT;
     if (more > 0) sender.windowUpdate(0, more);
@@ -444,7 +454,10 @@ export class Http2Connection {
   #lose(cause: Error | undefined): void {
     if (this.isClosed) return;
     const reason = this.#farewell || (cause === undefined ? "the connection was closed" : cause.message);
-    this.#finish(new Http2Error(Http2ErrorCode.CONNECT_ERROR, "network", reason, cause === undefined ? undefined : { cause }), "network");
+    this.#finish(
+      new Http2Error(Http2ErrorCode.CONNECT_ERROR, "network", reason, cause === undefined ? undefined : { cause }),
+      "network",
+    );
     this.socket.destroy();
   }
 

@@ -63,7 +63,8 @@ export class Http2FrameReader {
   #emit(source: Buffer, at: number, frameEnd: number): boolean {
     const streamId = ((source[at + 5]! & 0x7f) << 24) | (source[at + 6]! << 16) | (source[at + 7]! << 8) | source[at + 8]!;
     return (
-      this.#sink.onFrame(source[at + 3]!, source[at + 4]!, streamId, source, at + HTTP2_FRAME_HEADER_BYTES, frameEnd) && !this.#stopped
+      this.#sink.onFrame(source[at + 3]!, source[at + 4]!, streamId, source, at + HTTP2_FRAME_HEADER_BYTES, frameEnd) &&
+      !this.#stopped
     );
   }
 

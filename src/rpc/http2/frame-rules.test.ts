@@ -23,8 +23,16 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
     (peer) => [open(peer), frame(data, PADDED, 1, [4, 1, 2, 3])],
   ],
   ["HEADERS on stream 0 (6.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [frame(headers, END_HEADERS, 0, peer.request("/a/b"))]],
-  ["HEADERS with too much padding (6.2)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(headers, END_HEADERS | PADDED, 1, [9, 0x82])]],
-  ["HEADERS too short for priority (6.2)", Http2ErrorCode.FRAME_SIZE_ERROR, () => [frame(headers, END_HEADERS | PRIORITY, 1, [0, 0, 0])]],
+  [
+    "HEADERS with too much padding (6.2)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    () => [frame(headers, END_HEADERS | PADDED, 1, [9, 0x82])],
+  ],
+  [
+    "HEADERS too short for priority (6.2)",
+    Http2ErrorCode.FRAME_SIZE_ERROR,
+    () => [frame(headers, END_HEADERS | PRIORITY, 1, [0, 0, 0])],
+  ],
   [
     "an even stream id (5.1.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
@@ -62,8 +70,16 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
   ["RST_STREAM of a wrong length (6.4)", Http2ErrorCode.FRAME_SIZE_ERROR, (peer) => [open(peer), frame(rstStream, 0, 1, [1])]],
   ["SETTINGS on a stream (6.5)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(settings, 0, 1)]],
   ["SETTINGS of a wrong length (6.5)", Http2ErrorCode.FRAME_SIZE_ERROR, () => [frame(settings, 0, 0, [1, 2, 3])]],
-  ["an acknowledgement with settings (6.5)", Http2ErrorCode.FRAME_SIZE_ERROR, () => [frame(settings, 1, 0, settingsPayload(1, 1))]],
-  ["ENABLE_PUSH of 2 (6.5.2)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(settings, 0, 0, settingsPayload(Http2Setting.enablePush, 2))]],
+  [
+    "an acknowledgement with settings (6.5)",
+    Http2ErrorCode.FRAME_SIZE_ERROR,
+    () => [frame(settings, 1, 0, settingsPayload(1, 1))],
+  ],
+  [
+    "ENABLE_PUSH of 2 (6.5.2)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    () => [frame(settings, 0, 0, settingsPayload(Http2Setting.enablePush, 2))],
+  ],
   [
     "a window of 2^31 (6.5.2)",
     Http2ErrorCode.FLOW_CONTROL_ERROR,
@@ -101,7 +117,11 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
       frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0x7fff_ffff)),
     ],
   ],
-  ["a frame larger than allowed (4.2)", Http2ErrorCode.FRAME_SIZE_ERROR, (peer) => [open(peer), frame(data, 0, 1, new Uint8Array(16_385))]],
+  [
+    "a frame larger than allowed (4.2)",
+    Http2ErrorCode.FRAME_SIZE_ERROR,
+    (peer) => [open(peer), frame(data, 0, 1, new Uint8Array(16_385))],
+  ],
 ];
 
 function open(peer: RawPeer): Buffer {
@@ -109,7 +129,10 @@ function open(peer: RawPeer): Buffer {
 }
 
 function call(peer: RawPeer): Buffer[] {
-  return [frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")), frame(data, END_STREAM, 1, grpcMessage(new Uint8Array(0)))];
+  return [
+    frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")),
+    frame(data, END_STREAM, 1, grpcMessage(new Uint8Array(0))),
+  ];
 }
 
 for (const [name, code, parts] of CONNECTION_ERRORS) {
@@ -125,7 +148,11 @@ for (const [name, code, parts] of CONNECTION_ERRORS) {
 /** Frames of a peer that reset stream 1 and leave the connection open. */
 const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
   ["DATA behind the end (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hang(peer), frame(data, 0, 1, [1])]],
-  ["HEADERS behind the end (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hang(peer), frame(headers, 5, 1, peer.block("x-a", "b"))]],
+  [
+    "HEADERS behind the end (5.1)",
+    Http2ErrorCode.STREAM_CLOSED,
+    (peer) => [...hang(peer), frame(headers, 5, 1, peer.block("x-a", "b"))],
+  ],
   [
     "trailers that do not end the stream (8.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
@@ -163,7 +190,11 @@ const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint
     Http2ErrorCode.PROTOCOL_ERROR,
     (peer) => [head(peer, ":method", "POST", ":scheme", "http", ":path", "/", ":path", "/")],
   ],
-  ["a request without :path (8.3.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [head(peer, ":method", "POST", ":scheme", "http")]],
+  [
+    "a request without :path (8.3.1)",
+    Http2ErrorCode.PROTOCOL_ERROR,
+    (peer) => [head(peer, ":method", "POST", ":scheme", "http")],
+  ],
   ["a request without :method (8.3.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [head(peer, ":path", "/", ":scheme", "http")]],
   [
     "a request with an empty :path (8.3.1)",
@@ -194,7 +225,10 @@ const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint
 ];
 
 function hang(peer: RawPeer): Buffer[] {
-  return [frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Hang")), frame(data, END_STREAM, 1, grpcMessage(new Uint8Array(0)))];
+  return [
+    frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Hang")),
+    frame(data, END_STREAM, 1, grpcMessage(new Uint8Array(0))),
+  ];
 }
 
 function opening(peer: RawPeer, ...more: string[]): Buffer {
@@ -317,7 +351,8 @@ test("A server's settings are those of its limits", async (context) => {
   peer.send(CLIENT_PREFACE, frame(settings, 0, 0));
   const found = await peer.next((candidate) => candidate.type === settings);
   const values = new Map<number, number>();
-  for (let at = 0; at < found!.payload.length; at += 6) values.set(found!.payload.readUInt16BE(at), found!.payload.readUInt32BE(at + 2));
+  for (let at = 0; at < found!.payload.length; at += 6)
+    values.set(found!.payload.readUInt16BE(at), found!.payload.readUInt32BE(at + 2));
   assert.deepEqual(
     [...values].sort(([a], [b]) => a - b),
     [
@@ -335,7 +370,10 @@ test("More streams than allowed are refused, and others go on (5.1.2)", async (c
   for (const id of [1, 3, 5]) peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Hang")));
   assert.equal(await peer.resetCode(5), Http2ErrorCode.REFUSED_STREAM);
   peer.send(frame(rstStream, 0, 1, number32(Http2ErrorCode.CANCEL)));
-  peer.send(frame(headers, END_HEADERS, 7, peer.request("/test.Raw/Echo")), frame(data, END_STREAM, 7, grpcMessage(new Uint8Array(0))));
+  peer.send(
+    frame(headers, END_HEADERS, 7, peer.request("/test.Raw/Echo")),
+    frame(data, END_STREAM, 7, grpcMessage(new Uint8Array(0))),
+  );
   assert.equal((await peer.headers(7))?.get(":status"), "200");
   peer.destroy();
 });

@@ -85,12 +85,15 @@ export class FrameRules implements FrameSink {
    */
   #pay(): boolean {
     return (
-      this.#connection.controlBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many frames that do no work")
+      this.#connection.controlBudget.spend() ||
+      this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many frames that do no work")
     );
   }
 
   #payReset(): boolean {
-    return this.#connection.resetBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset");
+    return (
+      this.#connection.resetBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset")
+    );
   }
 
   /** Tells whether the stream was never opened. */
@@ -165,7 +168,8 @@ export class FrameRules implements FrameSink {
   /** Handles a frame for a stream that is not open: DATA with this many bytes, or HEADERS. */
   #onClosedStream(streamId: number, bytes: number): boolean {
     const connection = this.#connection;
-    if (streamId === 0 || this.#isIdle(streamId)) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "a frame for an idle stream");
+    if (streamId === 0 || this.#isIdle(streamId))
+      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "a frame for an idle stream");
     // A client may reset streams at any time, so it drops frames that were on their way.
     if (!connection.isServer) return this.#payLate(bytes);
     switch (connection.closedStreams.lookUp(streamId)) {
@@ -236,21 +240,26 @@ export class FrameRules implements FrameSink {
     const last = (flags & FLAG_END_STREAM) !== 0;
     const stream = connection.streams.get(streamId);
     if (stream === undefined) {
-      if (connection.isServer && (streamId & 1) === 1 && streamId > connection.lastStreamId) return this.#onRequest(streamId, block, last);
+      if (connection.isServer && (streamId & 1) === 1 && streamId > connection.lastStreamId)
+        return this.#onRequest(streamId, block, last);
       return this.#onClosedStream(streamId, 0);
     }
-    if (stream.remoteEnded) return this.#resetForError(stream, Http2ErrorCode.STREAM_CLOSED, "headers behind the end of the stream");
+    if (stream.remoteEnded)
+      return this.#resetForError(stream, Http2ErrorCode.STREAM_CLOSED, "headers behind the end of the stream");
     const head = messageHeadOf(block);
     if (stream.headReceived) {
       const problem = !last ? "trailers that do not end the stream" : trailersProblem(head);
       if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
-      if (stream.contentLeft > 0) return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "less data than content-length");
+      if (stream.contentLeft > 0)
+        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "less data than content-length");
     } else {
       const problem = responseProblem(head);
       if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
       // An informational response does not count as the response.
       if (head.status < 200)
-        return last ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "the stream ends before a response") : this.#pay();
+        return last
+          ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "the stream ends before a response")
+          : this.#pay();
       stream.headReceived = true;
       connection.hasAnswered = true;
       stream.contentLeft = last ? -1 : head.contentLength;
@@ -286,7 +295,8 @@ export class FrameRules implements FrameSink {
   #onRstStream(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "RST_STREAM of a wrong length");
-    if (streamId === 0 || this.#isIdle(streamId)) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "RST_STREAM for an idle stream");
+    if (streamId === 0 || this.#isIdle(streamId))
+      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "RST_STREAM for an idle stream");
     const stream = connection.streams.get(streamId);
     if (stream === undefined) return this.#pay();
     const code = source.readUInt32BE(start);
@@ -350,7 +360,8 @@ export class FrameRules implements FrameSink {
           connection.peerStreamsMax = value;
           break;
         case Http2Setting.initialWindowSize:
-          if (value > WINDOW_BYTES_MAX) return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "an INITIAL_WINDOW_SIZE too large");
+          if (value > WINDOW_BYTES_MAX)
+            return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "an INITIAL_WINDOW_SIZE too large");
           initialWindow = value;
           break;
         case Http2Setting.maxFrameSize:

@@ -186,7 +186,15 @@ export function resolveHttp2Limits(given: Partial<Http2Limits> | undefined): Htt
 export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
   const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs } = limits;
   let least = 4000;
-  for (const ms of [handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs, timeoutMs]) {
+  for (const ms of [
+    handshakeTimeoutMs,
+    frameTimeoutMs,
+    writeTimeoutMs,
+    windowTimeoutMs,
+    keepaliveTimeMs,
+    keepaliveTimeoutMs,
+    timeoutMs,
+  ]) {
     if (ms > 0 && ms < least) least = ms;
   }
   return Math.max(5, Math.floor(least / 4));

@@ -41,7 +41,10 @@ test("Small messages also stay within the connection's window, however large the
   const request = Buffer.alloc(64);
   request.writeUInt32BE(5000);
   for (const id of [1, 3])
-    peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Flood")), frame(data, END_STREAM, id, grpcMessage(request)));
+    peer.send(
+      frame(headers, END_HEADERS, id, peer.request("/test.Raw/Flood")),
+      frame(data, END_STREAM, id, grpcMessage(request)),
+    );
   const total = 2 * 5000 * 69;
   let window = 65_535;
   let received = 0;
@@ -86,7 +89,8 @@ test("Messages of two streams that are sent by turns in one turn of the loop do 
   }
   for (const [which, id] of [1, 3].entries()) {
     const expected = [grpcMessage(Buffer.alloc(10, 0)), grpcMessage(Buffer.alloc(10, 1))];
-    for (let i = 2; i < 50; i++) for (let j = 0; j <= which; j++) expected.push(grpcMessage(Buffer.alloc(10 + i, which * 100 + i)));
+    for (let i = 2; i < 50; i++)
+      for (let j = 0; j <= which; j++) expected.push(grpcMessage(Buffer.alloc(10 + i, which * 100 + i)));
     assert.deepEqual(Buffer.concat(got.get(id)!), Buffer.concat(expected));
   }
   peer.destroy();
@@ -106,7 +110,9 @@ test("More data than the stream's window ends the stream (6.9.1)", async (contex
 });
 
 test("More data than the connection's window ends the connection (6.9.1)", async (context) => {
-  const { port } = await startServer(context, { limits: { streamWindowBytes: 70_000, connectionWindowBytes: 100_000, unreadBytesMax: 0 } });
+  const { port } = await startServer(context, {
+    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 100_000, unreadBytesMax: 0 },
+  });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(new Uint8Array(15_995));
   for (const id of [1, 3]) peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Ignore")));
@@ -117,7 +123,9 @@ test("More data than the connection's window ends the connection (6.9.1)", async
 });
 
 test("The window grows again for bytes that a handler has read, and for those it will never read (5.2)", async (context) => {
-  const { port } = await startServer(context, { limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, unreadBytesMax: 0 } });
+  const { port } = await startServer(context, {
+    limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, unreadBytesMax: 0 },
+  });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(new Uint8Array(15_995));
   for (let id = 1; id < 40; id += 2) {

@@ -8,7 +8,14 @@ import type { Method, MethodKind } from "../grpc/method.ts";
 export function rawMethod<Kind extends MethodKind>(name: string, kind: Kind): Method<Uint8Array, Uint8Array, Kind> {
   const same = (bytes: Uint8Array): Uint8Array => bytes;
   const copy = (bytes: Uint8Array): Uint8Array => Uint8Array.from(bytes);
-  return { path: `/test.Raw/${name}`, kind, encodeRequest: same, decodeRequest: copy, encodeResponse: same, decodeResponse: copy };
+  return {
+    path: `/test.Raw/${name}`,
+    kind,
+    encodeRequest: same,
+    decodeRequest: copy,
+    encodeResponse: same,
+    decodeResponse: copy,
+  };
 }
 
 /** Encodes a google.protobuf.BytesValue. */

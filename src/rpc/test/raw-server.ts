@@ -15,7 +15,11 @@ export async function listen(context: TestContext, server: Server): Promise<numb
  * Starts a server that calls `onPeer` for each connection, after the client's preface and the
  * exchange of settings.
  */
-export async function startRawServer(context: TestContext, onPeer: (peer: RawPeer) => void, ...ourSettings: number[]): Promise<number> {
+export async function startRawServer(
+  context: TestContext,
+  onPeer: (peer: RawPeer) => void,
+  ...ourSettings: number[]
+): Promise<number> {
   return listen(
     context,
     createServer((socket: Socket) => {

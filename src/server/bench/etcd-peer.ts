@@ -23,7 +23,10 @@ export function isInstalled(): boolean {
 export function versionOf(product: Product): string {
   const [command, ...args] = commandOf(product);
   const { stdout } = spawnSync(command ?? "", [...args, "--version"], { encoding: "utf8" });
-  return /(?:etcd Version|d-engine):? ([0-9][^\s]*)/.exec(product === "etcd" ? stdout : stdout.replace(/etcd Version: .*/, ""))?.[1] ?? "?";
+  return (
+    /(?:etcd Version|d-engine):? ([0-9][^\s]*)/.exec(product === "etcd" ? stdout : stdout.replace(/etcd Version: .*/, ""))?.[1] ??
+    "?"
+  );
 }
 
 function commandOf(product: Product): string[] {
@@ -45,7 +48,10 @@ export class Peer {
   static async start(product: Product, members: number, directory: string): Promise<Peer> {
     const ends: (() => unknown)[] = [];
     mkdirSync(directory, { recursive: true });
-    const options = { directoryPrefix: path.join(directory, `${product}-`), flags: () => ["--quota-backend-bytes", String(2 ** 31)] };
+    const options = {
+      directoryPrefix: path.join(directory, `${product}-`),
+      flags: () => ["--quota-backend-bytes", String(2 ** 31)],
+    };
     try {
       const context = { after: (end: () => unknown) => ends.push(end) };
       return new Peer(product, await Servers.start(context, product === "etcd" ? "etcd" : "ours", members, options), ends);
@@ -61,7 +67,8 @@ export class Peer {
       for (const address of this.#servers.addresses) {
         const client = new RpcClient({ endpoints: [address] });
         try {
-          if (isOfLeader(await client.unary(STATUS, new Uint8Array(0), { timeoutMs: 5_000 }))) return Number(address.split(":")[1]);
+          if (isOfLeader(await client.unary(STATUS, new Uint8Array(0), { timeoutMs: 5_000 })))
+            return Number(address.split(":")[1]);
         } finally {
           await client.close();
         }

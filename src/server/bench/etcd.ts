@@ -154,7 +154,10 @@ async function measure(members: 1 | 3, directory: string): Promise<void> {
     for (const row of ROWS) {
       const pairs: { readonly etcd: LoadAnswer; readonly ours: LoadAnswer }[] = [];
       for (let pair = 0; pair < PAIRS; pair += 1)
-        pairs.push({ etcd: await load(directory, peers.get("etcd")!, row), ours: await load(directory, peers.get("d-engine")!, row) });
+        pairs.push({
+          etcd: await load(directory, peers.get("etcd")!, row),
+          ours: await load(directory, peers.get("d-engine")!, row),
+        });
       const value = (answer: LoadAnswer): number => (row.kind === "latency" ? answer.p50Us : answer.perSecond);
       const ratios = pairs.map(({ etcd, ours }) => value(ours) / value(etcd));
       report({
@@ -170,7 +173,8 @@ async function measure(members: 1 | 3, directory: string): Promise<void> {
       const offered = median(pairs.map(({ etcd, ours }) => Math.min(etcd.perSecond, ours.perSecond))) / 2;
       const etcd = await load(directory, peers.get("etcd")!, row, offered);
       const ours = await load(directory, peers.get("d-engine")!, row, offered);
-      const show = (answer: LoadAnswer): string => [answer.p50Us, answer.p99Us, answer.p999Us].map((us) => figure(us)).join(" / ");
+      const show = (answer: LoadAnswer): string =>
+        [answer.p50Us, answer.p99Us, answer.p999Us].map((us) => figure(us)).join(" / ");
       print(`    at ${figure(offered)}/s, p50 / p99 / p99.9 us: etcd ${show(etcd)}; ours ${show(ours)}`);
     }
     if (members === 1) await measureWatchers(peers);

@@ -54,7 +54,8 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
     "28",
   ];
   args.push("-d", body, "-H", "content-type: application/grpc", "-H", "te: trailers", `--log-file=${log}`);
-  if (load.offeredPerSecond !== undefined) args.push("--rps", String(Math.max(1, Math.round(load.offeredPerSecond / load.connections))));
+  if (load.offeredPerSecond !== undefined)
+    args.push("--rps", String(Math.max(1, Math.round(load.offeredPerSecond / load.connections))));
   args.push(`http://127.0.0.1:${load.port}${load.method}`);
   const output = await new Promise<string>((resolve, reject) => {
     execFile("h2load", args, { encoding: "latin1", maxBuffer: 1 << 26 }, (error, stdout) => {

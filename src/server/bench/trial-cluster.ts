@@ -17,7 +17,11 @@ const PATIENCE_MS = 120_000;
  * Returns a function for each directory. It starts a member that has its data there. The first
  * addresses are for clients, one for each member. The others are free for what the members need.
  */
-export type TrialProduct = (context: Ending, addresses: readonly string[], directories: readonly string[]) => readonly (() => Program)[];
+export type TrialProduct = (
+  context: Ending,
+  addresses: readonly string[],
+  directories: readonly string[],
+) => readonly (() => Program)[];
 
 export class TrialMember {
   readonly address: string;

@@ -26,7 +26,10 @@ export const ours: TrialProduct = (context, addresses, directories) => {
 export function compileRust(): TrialProduct | undefined {
   const crate = fileURLToPath(new URL("../../../src/server/bench/rust/", import.meta.url));
   const target = path.join(crate, "target");
-  const { status } = spawnSync("cargo", ["build", "--release", "--locked", "--target-dir", target], { cwd: crate, stdio: "inherit" });
+  const { status } = spawnSync("cargo", ["build", "--release", "--locked", "--target-dir", target], {
+    cwd: crate,
+    stdio: "inherit",
+  });
   if (status !== 0) return undefined;
   return (context, addresses, directories) => {
     const members = directories.map((_, i) => `  { id = ${i + 1}, address = "${addresses[i]}", role = 1, status = 3 },`);

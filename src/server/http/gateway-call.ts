@@ -13,7 +13,10 @@ import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 
 /** Why a call ends early. */
 const DEADLINE = { code: GrpcStatus.DEADLINE_EXCEEDED, message: "context deadline exceeded" };
-const HALF_CLOSED = { code: GrpcStatus.CANCELLED, message: "the client has closed its sending side, and this call could wait for ever" };
+const HALF_CLOSED = {
+  code: GrpcStatus.CANCELLED,
+  message: "the client has closed its sending side, and this call could wait for ever",
+};
 
 /** A text with this many characters is long. */
 const LONG_TEXT = 65_536;

@@ -9,7 +9,16 @@ import { MalformedMessage } from "../../api/codec/malformed-message.ts";
 import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
 import { Later, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { asRpcError, errorJson, GatewayCall, httpStatusOf, isFault, jsonOf, writeLong, type FaultListener } from "./gateway-call.ts";
+import {
+  asRpcError,
+  errorJson,
+  GatewayCall,
+  httpStatusOf,
+  isFault,
+  jsonOf,
+  writeLong,
+  type FaultListener,
+} from "./gateway-call.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
 

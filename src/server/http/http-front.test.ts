@@ -57,7 +57,13 @@ async function lines(response: Response, count: number): Promise<string[]> {
 void test("The gateway accepts names in both spellings and integers as text or numbers, and leaves out default values", async (context) => {
   const { address } = await startServed(context);
   assert.equal((await post(address, "/v3/kv/put", { key: base64("a"), value: base64("1"), prevKv: true })).status, 200);
-  const put = await post(address, "/v3/kv/put", { key: base64("a"), value: base64("2"), prev_kv: true, lease: "0", nobodyKnows: 5 });
+  const put = await post(address, "/v3/kv/put", {
+    key: base64("a"),
+    value: base64("2"),
+    prev_kv: true,
+    lease: "0",
+    nobodyKnows: 5,
+  });
   assert.equal(put.json.header.revision, "3");
   assert.equal(put.json.prev_kv.value, base64("1"));
   assert.equal("lease" in put.json.prev_kv, false);
@@ -84,7 +90,9 @@ void test("The gateway answers errors with code, text and HTTP status", async (c
   assert.deepEqual([wrong.status, wrong.headers.get("allow")], [405, "POST"]);
   const missing = await fetch(`http://${address}/v3/nothing`, { method: "POST" });
   assert.deepEqual([missing.status, await missing.text()], [404, "Not Found\n"]);
-  const large = await fetch(`http://${address}/v3/kv/put`, { method: "POST", body: new Uint8Array(5_000_000) }).catch(() => undefined);
+  const large = await fetch(`http://${address}/v3/kv/put`, { method: "POST", body: new Uint8Array(5_000_000) }).catch(
+    () => undefined,
+  );
   assert.ok(large === undefined || large.status === 413);
 });
 
@@ -256,11 +264,17 @@ void test("Foreign web pages cannot use the server: other hosts, origins and sit
 void test("An asterisk allows any host and any page; without the gateway, the rest of HTTP is served", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());
-  const server = await serve(engine, { listen: "127.0.0.1:0", http: { allowedHosts: ["*"], allowedOrigins: ["*"], gateway: false } });
+  const server = await serve(engine, {
+    listen: "127.0.0.1:0",
+    http: { allowedHosts: ["*"], allowedOrigins: ["*"], gateway: false },
+  });
   context.after(() => server.close({ timeoutMs: 0 }));
   const address = server.addresses[0]!;
   assert.equal(await get(address, "/livez", { host: "any.example" }), 200);
-  assert.equal(await get(address, "/livez", { host: "any.example", origin: "https://other.example", "sec-fetch-site": "cross-site" }), 200);
+  assert.equal(
+    await get(address, "/livez", { host: "any.example", origin: "https://other.example", "sec-fetch-site": "cross-site" }),
+    200,
+  );
   assert.equal((await fetch(`http://${address}/v3/kv/range`, { method: "POST", body: "{}" })).status, 404);
 });
 

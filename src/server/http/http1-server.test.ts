@@ -90,8 +90,12 @@ void test("A path is not changed: a key may have dots, both kinds of slashes, an
 void test("An invalid request is answered with an error, but never in place of the answer to another request", async (context) => {
   const { address } = await startServed(context);
   assert.match(await talk(address, "NONSENSE\r\n\r\n"), /^HTTP\/1\.1 400 Bad Request\r\n/);
-  assert.match(await talk(address, `GET /version HTTP/1.1\r\nHost: localhost\r\nX: ${"y".repeat(20_000)}\r\n\r\n`), /^HTTP\/1\.1 431 /);
-  const both = "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
+  assert.match(
+    await talk(address, `GET /version HTTP/1.1\r\nHost: localhost\r\nX: ${"y".repeat(20_000)}\r\n\r\n`),
+    /^HTTP\/1\.1 431 /,
+  );
+  const both =
+    "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
   assert.match(await talk(address, `${both}GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n`), /^HTTP\/1\.1 400 [^{]*$/);
   const second = await talk(address, "GET /version HTTP/1.1\r\nHost: localhost\r\n\r\nNONSENSE\r\n\r\n");
   assert.doesNotMatch(second, / 400 /);
@@ -103,7 +107,10 @@ void test("A server that closes still answers the running calls of HTTP/1.1", { 
   const { address, client, server } = await startServed(context);
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 });
   await client.call("v3lockpb.Lock", "Lock", { name: bytes("l"), lease: ID });
-  const waiting = ask(address, "/v3/lock/lock", { method: "POST", body: JSON.stringify({ name: Buffer.from("l").toString("base64") }) });
+  const waiting = ask(address, "/v3/lock/lock", {
+    method: "POST",
+    body: JSON.stringify({ name: Buffer.from("l").toString("base64") }),
+  });
   // The client waits for the lock as soon as its key is there.
   while ((await client.call("etcdserverpb.KV", "Range", { key: bytes("l/"), range_end: bytes("l0") })).count < 2);
   await server.close();
@@ -116,7 +123,10 @@ void test("A client that closes its sending side behind a request gets the answe
   const put = JSON.stringify({ key: "YQ==", value: "Mg==" });
   assert.match(await halfClosed(address, `GET /kv/a ${HEAD}\r\n`), /^HTTP\/1\.1 200 [^]*\r\n\r\n1$/);
   assert.match(await halfClosed(address, `GET /metrics ${HEAD}\r\n`), /^HTTP\/1\.1 200 /);
-  assert.match(await halfClosed(address, `POST /v3/kv/put ${HEAD}Content-Length: ${put.length}\r\n\r\n${put}`), /^HTTP\/1\.1 200 /);
+  assert.match(
+    await halfClosed(address, `POST /v3/kv/put ${HEAD}Content-Length: ${put.length}\r\n\r\n${put}`),
+    /^HTTP\/1\.1 200 /,
+  );
   assert.equal((await engine.get("a"))?.text(), "2");
 });
 
@@ -128,7 +138,10 @@ void test(
     const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 });
     await client.call("v3lockpb.Lock", "Lock", { name: bytes("l"), lease: ID });
     const lock = JSON.stringify({ name: Buffer.from("l").toString("base64") });
-    assert.match(await halfClosed(address, `POST /v3/lock/lock ${HEAD}Content-Length: ${lock.length}\r\n\r\n${lock}`), /^HTTP\/1\.1 499 /);
+    assert.match(
+      await halfClosed(address, `POST /v3/lock/lock ${HEAD}Content-Length: ${lock.length}\r\n\r\n${lock}`),
+      /^HTTP\/1\.1 499 /,
+    );
     while ((await client.call("etcdserverpb.KV", "Range", { key: bytes("l/"), range_end: bytes("l0") })).count > 1);
     assert.match(await halfClosed(address, `GET /kv/?prefix&watch ${HEAD}\r\n`), /^HTTP\/1\.1 200 /);
     const watch = JSON.stringify({ create_request: { key: "YQ==" } });

@@ -41,7 +41,11 @@ export async function handleKeys(backend: Backend, call: HttpCall, listed: FewAt
       return call.respond(200, JSON_TYPE, json({ deleted, revision }));
     }
     default:
-      return call.respond(405, { ...JSON_TYPE, allow: "GET, HEAD, PUT, DELETE" }, json({ error: "the method must be GET, PUT or DELETE" }));
+      return call.respond(
+        405,
+        { ...JSON_TYPE, allow: "GET, HEAD, PUT, DELETE" },
+        json({ error: "the method must be GET, PUT or DELETE" }),
+      );
   }
 }
 
@@ -205,7 +209,8 @@ async function checkHistory(client: Client, fromRevision: number): Promise<void>
  * continues misses nothing. It gets events twice only if it was cut off within a revision.
  */
 function eventsOf(batch: WatchBatch): string {
-  if (batch.kind !== "events") return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${json({ revision: batch.revision })}\n\n`;
+  if (batch.kind !== "events")
+    return `event: ${batch.kind}\nid: ${batch.revision}\ndata: ${json({ revision: batch.revision })}\n\n`;
   const last = batch.more === true ? -1 : batch.events.length - 1;
   return batch.events
     .map((event, i) => {

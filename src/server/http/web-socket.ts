@@ -49,7 +49,12 @@ export class WebSockets {
   }
 
   /** Opens the WebSocket, or answers with an error. */
-  open(request: IncomingMessage, socket: Duplex, head: Buffer, onOpen: (webSocket: WebSocket, call: WebSocketCall) => void): void {
+  open(
+    request: IncomingMessage,
+    socket: Duplex,
+    head: Buffer,
+    onOpen: (webSocket: WebSocket, call: WebSocketCall) => void,
+  ): void {
     this.#server.handleUpgrade(request, socket, head, (webSocket) => {
       watchOver(webSocket);
       onOpen(webSocket, new WebSocketCall(webSocket, request, this.#answers));

@@ -101,7 +101,11 @@ function watched(
       const deleted = key.startsWith("-");
       const request = { key: bytes(deleted ? key.slice(1) : key) };
       // oxlint-disable-next-line no-await-in-loop -- one after another
-      await client.outcome("etcdserverpb.KV", deleted ? "DeleteRange" : "Put", deleted ? request : { ...request, value: bytes("w") });
+      await client.outcome(
+        "etcdserverpb.KV",
+        deleted ? "DeleteRange" : "Put",
+        deleted ? request : { ...request, value: bytes("w") },
+      );
     }
     await until(() => told.length >= count);
     call.cancel();
@@ -117,7 +121,8 @@ const LEASE = "0000000000000011";
 const NO_LEASE = "00000000000000ff";
 
 /** Returns the names of the fields. */
-const fields = (outcome: unknown): unknown => (typeof outcome === "object" && outcome !== null ? Object.keys(outcome).toSorted() : outcome);
+const fields = (outcome: unknown): unknown =>
+  typeof outcome === "object" && outcome !== null ? Object.keys(outcome).toSorted() : outcome;
 const withoutHeader = (outcome: unknown): unknown => (typeof outcome === "object" ? { ...outcome, header: undefined } : outcome);
 const onlyCode = (outcome: unknown): unknown => (typeof outcome === "string" ? outcome : "answered");
 
@@ -176,11 +181,22 @@ unary(KV, "Range", "serializable", { key: a, serializable: true });
 unary(KV, "Range", "keys_only", { key: a, range_end: ZERO, keys_only: true });
 unary(KV, "Range", "count_only", { key: a, range_end: ZERO, count_only: true });
 unary(KV, "Range", "min_mod_revision, max_mod_revision", { key: a, range_end: ZERO, min_mod_revision: 4, max_mod_revision: 7 });
-unary(KV, "Range", "min_create_revision, max_create_revision", { key: a, range_end: ZERO, min_create_revision: 3, max_create_revision: 7 });
+unary(KV, "Range", "min_create_revision, max_create_revision", {
+  key: a,
+  range_end: ZERO,
+  min_create_revision: 3,
+  max_create_revision: 7,
+});
 unary(KV, "Range", "a past revision", { key: a, range_end: ZERO, revision: 3 });
 unary(KV, "Range", "a future revision", { key: a, revision: 1_000 });
 unary(KV, "Range", "without a key", {});
-streamed(KV, "RangeStream", "all keys, in several responses", { key: ZERO, range_end: ZERO }, { differs: "it is served, as in 3.7" });
+streamed(
+  KV,
+  "RangeStream",
+  "all keys, in several responses",
+  { key: ZERO, range_end: ZERO },
+  { differs: "it is served, as in 3.7" },
+);
 streamed(
   KV,
   "RangeStream",
@@ -249,7 +265,13 @@ unary(KV, "Txn", "a lease that does not exist", { success: [{ request_put: { key
 unary(KV, "Txn", "a future revision", { success: [{ request_range: { key: c, revision: 1_000 } }] });
 
 unary("etcdserverpb.Lease", "LeaseTimeToLive", "", { ID: LEASE }, { seen: (o) => ({ ...(o as object), TTL: "left" }) });
-unary("etcdserverpb.Lease", "LeaseTimeToLive", "keys", { ID: LEASE, keys: true }, { seen: (o) => ({ ...(o as object), TTL: "left" }) });
+unary(
+  "etcdserverpb.Lease",
+  "LeaseTimeToLive",
+  "keys",
+  { ID: LEASE, keys: true },
+  { seen: (o) => ({ ...(o as object), TTL: "left" }) },
+);
 unary("etcdserverpb.Lease", "LeaseTimeToLive", "a lease that does not exist", { ID: NO_LEASE, keys: true });
 unary("etcdserverpb.Lease", "LeaseLeases", "", {}, { seen: (o) => (o as { leases: unknown[] }).leases.length });
 const keepAlive = (option: string, ID: string): void => {
@@ -333,7 +355,10 @@ unary(
   { differs: "the header has the newest revision" },
 );
 unary("v3electionpb.Election", "Leader", "", { name: bytes("E") });
-unary("v3electionpb.Election", "Proclaim", "from a caller that is not the leader", { leader: { ...leader, rev: 1 }, value: bytes("x") });
+unary("v3electionpb.Election", "Proclaim", "from a caller that is not the leader", {
+  leader: { ...leader, rev: 1 },
+  value: bytes("x"),
+});
 unary("v3electionpb.Election", "Proclaim", "without the field leader", { value: bytes("x") });
 unary(KV, "Put", "for a campaign, its key", { key: bytes("F/ff"), value: bytes("1") });
 unary("v3electionpb.Election", "Campaign", "with another value, and a lease that does not exist", {
@@ -358,7 +383,13 @@ unary(
   { seen: onlyCode },
 );
 unary("etcdserverpb.Cluster", "MemberPromote", "a member that does not exist", { ID: NO_LEASE }, { seen: onlyCode });
-unary("etcdserverpb.Maintenance", "Status", "the fields of the response", {}, { seen: fields, differs: "it also has the fields of 3.6" });
+unary(
+  "etcdserverpb.Maintenance",
+  "Status",
+  "the fields of the response",
+  {},
+  { seen: fields, differs: "it also has the fields of 3.6" },
+);
 unary("etcdserverpb.Maintenance", "Alarm", "GET", {}, { seen: withoutHeader });
 unary("etcdserverpb.Maintenance", "Alarm", "DEACTIVATE without an alarm", { action: 2, alarm: 1 }, { seen: withoutHeader });
 unary(
@@ -417,7 +448,13 @@ for (const [method, request] of Object.entries({
   UserAdd: { name: "u", password: "p" },
   RoleAdd: { name: "r" },
 })) {
-  unary("etcdserverpb.Auth", method, "", request, method === "AuthStatus" ? { differs: "it is served, as in 3.5 and later" } : {});
+  unary(
+    "etcdserverpb.Auth",
+    method,
+    "",
+    request,
+    method === "AuthStatus" ? { differs: "it is served, as in 3.5 and later" } : {},
+  );
 }
 unary("grpc.health.v1.Health", "Check", "", {});
 unary("grpc.health.v1.Health", "Check", "a service that does not exist", { service: "x" });

@@ -167,7 +167,8 @@ const SORTED_BY = ["key", "version", "create_revision", "mod_revision", "value"]
 function isSortedAlike(step: Step & { readonly kind: "call" }, theirs: unknown, ours: unknown): boolean {
   const { limit, sort_target: target, keys_only: isKeysOnly } = step.request as MessageInit<"etcdserverpb.RangeRequest">;
   const field = SORTED_BY[target ?? 0];
-  if (step.method !== "Range" || !limit || field === undefined || field === "key" || (field === "value" && isKeysOnly)) return false;
+  if (step.method !== "Range" || !limit || field === undefined || field === "key" || (field === "value" && isKeysOnly))
+    return false;
   const only = (outcome: unknown): unknown =>
     JSON.parse(JSON.stringify(outcome), (name: string, value: unknown) =>
       name === "kvs" ? (value as Readonly<Record<string, unknown>>[]).map((kv) => kv[field]) : value,
@@ -208,7 +209,9 @@ function hasLaterDeletion(txn: Txn): boolean {
 
 function putsWhatIsDeleted(txn: Txn, later: Txn): boolean {
   const deletions = allOps(later).flatMap(({ request_delete_range: deletion }) => deletion ?? []);
-  return allOps(txn).some(({ request_put: put }) => put !== undefined && deletions.some((deletion) => covers(deletion, put.key!)));
+  return allOps(txn).some(
+    ({ request_put: put }) => put !== undefined && deletions.some((deletion) => covers(deletion, put.key!)),
+  );
 }
 
 function covers({ key, range_end: end }: MessageInit<"etcdserverpb.DeleteRangeRequest">, put: Uint8Array): boolean {
@@ -217,7 +220,9 @@ function covers({ key, range_end: end }: MessageInit<"etcdserverpb.DeleteRangeRe
 }
 
 function hasOpenDeletion(txn: Txn): boolean {
-  return allOps(txn).some(({ request_delete_range: deletion }) => deletion?.range_end !== undefined && isOpenEnd(deletion.range_end));
+  return allOps(txn).some(
+    ({ request_delete_range: deletion }) => deletion?.range_end !== undefined && isOpenEnd(deletion.range_end),
+  );
 }
 
 function hasPut(txn: Txn): boolean {

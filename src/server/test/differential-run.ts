@@ -140,7 +140,8 @@ class Comparison {
     const [expected, actual] = told();
     for (const watch of new Set([...expected.keys(), ...actual.keys()])) {
       const [a, b] = [expected.get(watch), actual.get(watch)];
-      if (!isDeepStrictEqual(a, b)) return { step, theirs: { watch, ...firstDifference(a, b) }, ours: { watch, ...firstDifference(b, a) } };
+      if (!isDeepStrictEqual(a, b))
+        return { step, theirs: { watch, ...firstDifference(a, b) }, ours: { watch, ...firstDifference(b, a) } };
     }
     return undefined;
   }
@@ -158,7 +159,12 @@ function firstDifference(told: unknown, other: unknown): object {
  */
 function withoutTime(outcome: unknown): unknown {
   if (typeof outcome !== "object" || outcome === null || Array.isArray(outcome)) return outcome;
-  const { TTL, grantedTTL, keys, leases } = outcome as { TTL?: string; grantedTTL?: string; keys?: string[]; leases?: { ID: string }[] };
+  const { TTL, grantedTTL, keys, leases } = outcome as {
+    TTL?: string;
+    grantedTTL?: string;
+    keys?: string[];
+    leases?: { ID: string }[];
+  };
   return {
     ...outcome,
     ...(grantedTTL === undefined ? {} : { TTL: Number(grantedTTL) - Number(TTL) < 60 ? "granted" : TTL }),

@@ -28,7 +28,10 @@ export interface SideOptions {
 /** A connection to one member, and the stream on which leases are renewed. */
 interface Connection {
   readonly client: WireClient;
-  readonly keepAlive: ClientCall<MessageInit<"etcdserverpb.LeaseKeepAliveRequest">, ProtoMessage<"etcdserverpb.LeaseKeepAliveResponse">>;
+  readonly keepAlive: ClientCall<
+    MessageInit<"etcdserverpb.LeaseKeepAliveRequest">,
+    ProtoMessage<"etcdserverpb.LeaseKeepAliveResponse">
+  >;
   readonly renewed: unknown[];
 }
 

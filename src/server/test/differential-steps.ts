@@ -181,7 +181,11 @@ class Maker {
   #deletion(): Form<"etcdserverpb.DeleteRangeRequest"> {
     // A deletion of all keys is rare, because the rest of the sequence would find no data.
     const end = this.#dice.chance(65) ? EMPTY : this.#end();
-    return { key: this.#key(), range_end: end === ZERO && this.#dice.chance(70) ? bytes("d0") : end, prev_kv: this.#dice.chance(50) };
+    return {
+      key: this.#key(),
+      range_end: end === ZERO && this.#dice.chance(70) ? bytes("d0") : end,
+      prev_kv: this.#dice.chance(50),
+    };
   }
 
   #txn(depth: number): Form<"etcdserverpb.TxnRequest"> {
@@ -231,7 +235,12 @@ class Maker {
         return { failure: gets(127 + this.#dice.below(3)), success: gets(1) };
       case 2:
         return {
-          compare: Array.from({ length: 127 + this.#dice.below(3) }, () => ({ key: KEYS[0]!, result: 2, target: 0, version: 1_000 })),
+          compare: Array.from({ length: 127 + this.#dice.below(3) }, () => ({
+            key: KEYS[0]!,
+            result: 2,
+            target: 0,
+            version: 1_000,
+          })),
         };
       default:
         return { success: [...gets(63), { request_txn: { success: gets(63 + this.#dice.below(3)) } }] };
@@ -292,20 +301,26 @@ class Maker {
     if (roll < 720) return kv("Txn", this.#txn(0));
     if (roll < 725) return kv("Txn", this.#largeTxn());
     if (roll < 740)
-      return kv("Compact", { revision: this.#dice.chance(10) ? this.#dice.below(3) : this.#near(), physical: this.#dice.chance(30) });
+      return kv("Compact", {
+        revision: this.#dice.chance(10) ? this.#dice.below(3) : this.#near(),
+        physical: this.#dice.chance(30),
+      });
     if (roll < 790) {
       // A lease that expires would do so at a different moment on each server. So the times are
       // long, or are refused.
       return lease("LeaseGrant", { ID: this.#dice.of(LEASES), TTL: this.#dice.of([600, 601, 9_000_000_000, 9_000_000_001]) });
     }
     if (roll < 805) return lease("LeaseRevoke", { ID: this.#lease() });
-    if (roll < 830) return lease("LeaseTimeToLive", { ID: this.#dice.chance(5) ? NO_LEASE : this.#lease(), keys: this.#dice.chance(60) });
+    if (roll < 830)
+      return lease("LeaseTimeToLive", { ID: this.#dice.chance(5) ? NO_LEASE : this.#lease(), keys: this.#dice.chance(60) });
     if (roll < 840) return lease("LeaseLeases", {});
     if (roll < 865) return { kind: "keepAlive", ID: this.#lease() };
     if (roll < 905) return this.#recipe();
     if (roll < 965) {
       const settled = this.#dice.chance(60);
-      const creates = Array.from({ length: this.#dice.chance(70) ? 1 : 1 + this.#dice.below(4) }, () => this.#watchCreate(settled));
+      const creates = Array.from({ length: this.#dice.chance(70) ? 1 : 1 + this.#dice.below(4) }, () =>
+        this.#watchCreate(settled),
+      );
       return { kind: "watch", stream, settled, creates };
     }
     if (roll < 990)
@@ -332,7 +347,9 @@ export function makeDisturbedSteps(seed: number, count: number, members: number)
   const dice = new Dice(seed ^ 0x5eed);
   return makeSteps(seed, count).flatMap((step): Step[] => {
     const spread =
-      step.kind === "call" || step.kind === "recipe" || step.kind === "keepAlive" ? { ...step, member: dice.below(members) } : step;
+      step.kind === "call" || step.kind === "recipe" || step.kind === "keepAlive"
+        ? { ...step, member: dice.below(members) }
+        : step;
     return dice.chance(DISTURBED_PERCENT) ? [makeDisturbance(dice, members), spread] : [spread];
   });
 }

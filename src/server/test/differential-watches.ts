@@ -139,7 +139,10 @@ export class Stream {
     if (created) {
       const isCertain = this.#asked.shift() ?? true;
       this.answers.push(id);
-      told.push({ kind: "control", what: { created, canceled, compact_revision, cancel_reason, ...(isCertain ? { revision } : {}) } });
+      told.push({
+        kind: "control",
+        what: { created, canceled, compact_revision, cancel_reason, ...(isCertain ? { revision } : {}) },
+      });
     } else if (canceled) {
       told.push({ kind: "control", what: { canceled, compact_revision, cancel_reason, revision } });
       this.live.delete(id);

@@ -110,7 +110,12 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
     instead: "`etcd_network_active_peers` and `etcd_network_peer_sent_failures_total`, which have a series for each other member",
   },
   {
-    names: ["etcd_server_health_failures", "etcd_server_health_success", "etcd_server_healthcheck", "etcd_server_healthchecks_total"],
+    names: [
+      "etcd_server_health_failures",
+      "etcd_server_health_success",
+      "etcd_server_healthcheck",
+      "etcd_server_healthchecks_total",
+    ],
     instead: "the paths `/health`, `/livez` and `/readyz`",
   },
   {

@@ -28,7 +28,9 @@ const GO_STACK = /^goroutine \d+ \[/m;
  */
 export function etcdctl(address: string, args: readonly string[], options: RunOptions = {}): Promise<Outcome> {
   return new Promise((resolve, reject) => {
-    const child = spawn(options.program ?? "etcdctl", ["--endpoints", address, ...args], { env: { ...process.env, ETCDCTL_API: "3" } });
+    const child = spawn(options.program ?? "etcdctl", ["--endpoints", address, ...args], {
+      env: { ...process.env, ETCDCTL_API: "3" },
+    });
     // The order between the two outputs is random, so they are collected separately.
     const printed = ["", ""];
     [child.stdout, child.stderr].forEach((stream, i) =>

@@ -81,7 +81,8 @@ async function callOverGrpc(address: string, random: SimRandom, bursts: number):
   for (let i = 0; i < bursts; i++) {
     if (rows.length === 0) rows = random.shuffle(ROWS);
     const [service, name, row] = rows.pop()!;
-    for (let burst = random.below(8); burst >= 0; burst--) calls.push(callOnce({ rpc, grpcJs }, `/${service}/${name}`, row, random));
+    for (let burst = random.below(8); burst >= 0; burst--)
+      calls.push(callOnce({ rpc, grpcJs }, `/${service}/${name}`, row, random));
     // oxlint-disable-next-line no-await-in-loop -- the next burst comes in a later turn, or a little later
     await pause(random.chance(0.9) ? 0 : random.below(10));
   }
@@ -100,7 +101,14 @@ interface Clients {
 /** On the wire, every kind of call is a stream. */
 function rawMethod(path: string): Method<Uint8Array, Uint8Array, "bidi"> {
   const same = (bytes: Uint8Array): Uint8Array => bytes;
-  return { path, kind: "bidi", encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: (bytes) => bytes.slice() };
+  return {
+    path,
+    kind: "bidi",
+    encodeRequest: same,
+    decodeRequest: same,
+    encodeResponse: same,
+    decodeResponse: (bytes) => bytes.slice(),
+  };
 }
 
 type RawCall = Pick<ClientCall<Uint8Array, Uint8Array>, "send" | "end" | "cancel" | typeof Symbol.asyncIterator>;
@@ -123,7 +131,9 @@ function streamOfLeader(client: GrpcJsClient, path: string, timeoutMs: number): 
 async function callOnce(clients: Clients, path: string, [kind, request]: MethodRow, random: SimRandom): Promise<void> {
   const message = (): Uint8Array => encodeProto(request as MessageName, randomMessage(random, request) as never);
   const timeoutMs = random.pick([1, 20, 200, 1_000]);
-  const call = random.chance(0.2) ? streamOfLeader(clients.grpcJs, path, timeoutMs) : clients.rpc.stream(rawMethod(path), { timeoutMs });
+  const call = random.chance(0.2)
+    ? streamOfLeader(clients.grpcJs, path, timeoutMs)
+    : clients.rpc.stream(rawMethod(path), { timeoutMs });
   const count = kind === "bidi" ? random.pick([0, 1, 5, 100]) : 1;
   for (let i = 0; i < count; i++) call.send(message());
   if (kind !== "bidi" || random.chance(0.5)) call.end();
@@ -148,7 +158,9 @@ async function callOverHttp(address: string, random: SimRandom, bursts: number):
     socket.on("error", () => {});
     socket.resume();
     sockets.push(new Promise((resolve) => socket.once("close", () => resolve())));
-    const parts = random.chance(0.3) ? webSocketTalk(random) : Array.from({ length: 1 + random.below(6) }, () => randomHttpRequest(random));
+    const parts = random.chance(0.3)
+      ? webSocketTalk(random)
+      : Array.from({ length: 1 + random.below(6) }, () => randomHttpRequest(random));
     const bytes = Buffer.concat(parts.map((part) => Buffer.from(part)));
     socket.write(random.chance(0.2) ? bytes.subarray(0, random.below(bytes.length)) : bytes);
     setTimeout(() => (random.chance(0.5) ? socket.resetAndDestroy() : socket.destroy()), random.pick([1, 10, 50, 200]));

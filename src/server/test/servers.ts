@@ -56,7 +56,16 @@ export class Servers {
     const directories = addresses.map((_, i) => path.join(parent, `n${i + 1}`));
     const servers = new Servers(addresses, directories, (i) => {
       const [name, client, peer] = [`n${i + 1}`, clients[i]!, peers[i]!];
-      const own = ["--name", name, "--data-dir", directories[i]!, "--listen-client-urls", client, "--advertise-client-urls", client];
+      const own = [
+        "--name",
+        name,
+        "--data-dir",
+        directories[i]!,
+        "--listen-client-urls",
+        client,
+        "--advertise-client-urls",
+        client,
+      ];
       own.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster, ...flags(name));
       return program === "ours" ? new Program(context, ["serve", ...own]) : new Program(context, own, { command: [program] });
     });

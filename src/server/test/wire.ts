@@ -16,7 +16,9 @@ import { serve, type ServeOptions, type Server } from "../serve.ts";
 
 type Row<S extends ServiceName, M extends keyof (typeof SERVICES)[S]> = (typeof SERVICES)[S][M];
 type RequestOf<R> = R extends readonly [unknown, infer Name extends MessageName, ...unknown[]] ? MessageInit<Name> : never;
-type ResponseOf<R> = R extends readonly [unknown, unknown, infer Name extends MessageName, ...unknown[]] ? ProtoMessage<Name> : never;
+type ResponseOf<R> = R extends readonly [unknown, unknown, infer Name extends MessageName, ...unknown[]]
+  ? ProtoMessage<Name>
+  : never;
 
 /** Ends what was started. It is usually the context of a test. */
 export interface Ending {
@@ -68,7 +70,12 @@ export class WireClient {
     const { path, encodeRequest, decodeResponse } = methodOf(service, method);
     const metadata = new Metadata();
     metadata.set("hasleader", "true");
-    const call = this.#grpcJs.makeBidiStreamRequest(path, (message) => Buffer.from(encodeRequest(message)), decodeResponse, metadata);
+    const call = this.#grpcJs.makeBidiStreamRequest(
+      path,
+      (message) => Buffer.from(encodeRequest(message)),
+      decodeResponse,
+      metadata,
+    );
     // After the head, the caller decides when the call ends.
     call.on("error", () => {});
     if (request !== undefined) call.end(request);

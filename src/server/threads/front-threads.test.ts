@@ -63,7 +63,9 @@ async function exercise(clients: readonly WireClient[]): Promise<void> {
     return watch[Symbol.asyncIterator]();
   });
   for (const watch of watches) assert.equal((await watch.next()).value?.created, true);
-  await Promise.all(clients.map((client, i) => client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v") })));
+  await Promise.all(
+    clients.map((client, i) => client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v") })),
+  );
   for (const client of clients) {
     for (const serializable of [false, true]) {
       const { count } = await client.call("etcdserverpb.KV", "Range", { key: bytes("k"), range_end: bytes("l"), serializable });
@@ -82,24 +84,28 @@ async function exercise(clients: readonly WireClient[]): Promise<void> {
   assert.ok((await waiting).key.length > 0);
 }
 
-void test("Front ends in their own threads serve all methods, and their calls are counted together", { skip }, async (context) => {
-  const engine = await openEngine(context);
-  const { address, first } = await openThreads(context, engine);
-  const clients = Array.from({ length: 12 }, () => new WireClient(context, address));
-  await exercise(clients);
-  assert.equal((await engine.get("k3"))?.text(), "v");
-  const [member] = (await clients[0]!.call("etcdserverpb.Cluster", "MemberList", {})).members;
-  assert.deepEqual(member?.clientURLs, [`http://${address}`]);
-  const here = await first.metrics.text();
-  const there = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
-  for (const text of [here, there]) {
-    assert.match(text, /grpc_server_handled_total\{[^}]*grpc_method="Put",grpc_code="OK"\} 12\n/);
-    assert.match(text, /grpc_server_started_total\{[^}]*grpc_service="etcdserverpb.Watch",grpc_method="Watch"\} 12\n/);
-  }
-  assert.equal((await fetch(`http://${address}/readyz`, { headers: { connection: "close" } })).status, 200);
-  const started = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
-  assert.ok(Math.abs(Number(started(here)) - Number(started(there))) <= 1, "a thread must tell the start of its process");
-});
+void test(
+  "Front ends in their own threads serve all methods, and their calls are counted together",
+  { skip },
+  async (context) => {
+    const engine = await openEngine(context);
+    const { address, first } = await openThreads(context, engine);
+    const clients = Array.from({ length: 12 }, () => new WireClient(context, address));
+    await exercise(clients);
+    assert.equal((await engine.get("k3"))?.text(), "v");
+    const [member] = (await clients[0]!.call("etcdserverpb.Cluster", "MemberList", {})).members;
+    assert.deepEqual(member?.clientURLs, [`http://${address}`]);
+    const here = await first.metrics.text();
+    const there = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
+    for (const text of [here, there]) {
+      assert.match(text, /grpc_server_handled_total\{[^}]*grpc_method="Put",grpc_code="OK"\} 12\n/);
+      assert.match(text, /grpc_server_started_total\{[^}]*grpc_service="etcdserverpb.Watch",grpc_method="Watch"\} 12\n/);
+    }
+    assert.equal((await fetch(`http://${address}/readyz`, { headers: { connection: "close" } })).status, 200);
+    const started = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
+    assert.ok(Math.abs(Number(started(here)) - Number(started(there))) <= 1, "a thread must tell the start of its process");
+  },
+);
 
 void test("A server with several front ends closes all of them, but not the engine", { skip }, async (context) => {
   const engine = await openEngine(context);

@@ -28,7 +28,9 @@ export interface FrontWorkerStart {
 }
 
 /** A message to a thread. */
-export type FrontOrder = { readonly kind: "renew"; readonly tls: ListenerTls } | { readonly kind: "close"; readonly graceMs: number };
+export type FrontOrder =
+  | { readonly kind: "renew"; readonly tls: ListenerTls }
+  | { readonly kind: "close"; readonly graceMs: number };
 
 /**
  * A message of a thread. Each thread says once whether it listens. What it has to log is sent, too,

@@ -65,7 +65,12 @@ test("slices are read as they were written, from pieces of any length", async ()
 });
 
 test("a changed backup is refused as CORRUPT, with an offset", async () => {
-  const change = fc.record({ at: fc.nat(), by: fc.integer({ min: 0, max: 255 }), cut: fc.nat(), insert: fc.uint8Array({ maxLength: 20 }) });
+  const change = fc.record({
+    at: fc.nat(),
+    by: fc.integer({ min: 0, max: 255 }),
+    cut: fc.nat(),
+    insert: fc.uint8Array({ maxLength: 20 }),
+  });
   await fc.assert(
     fc.asyncProperty(anySlices, change, async (slices, { at, by, cut, insert }) => {
       const whole = write(slices);

@@ -60,7 +60,11 @@ export function corruptBackup(offset: number, expected: string, found: string): 
  * or a later version wrote the backup. Errors of `from` and `parts` are passed on. If `stop`
  * rejects while this waits for bytes, it rejects with the same error.
  */
-export async function readBackup(from: AsyncIterable<Uint8Array>, parts: BackupParts, stop?: Promise<never>): Promise<ReadBackup> {
+export async function readBackup(
+  from: AsyncIterable<Uint8Array>,
+  parts: BackupParts,
+  stop?: Promise<never>,
+): Promise<ReadBackup> {
   const source = new ByteSource(from, stop);
   try {
     const description = await readHeader(source);
@@ -70,7 +74,8 @@ export async function readBackup(from: AsyncIterable<Uint8Array>, parts: BackupP
     if (padding.some((byte) => byte !== 0)) throw corruptBackup(source.offset - padding.byteLength, "zeros", "other bytes");
     const digest = source.digest();
     const stored = await source.takeAll(BACKUP_DIGEST_BYTES, "the digest");
-    if (!digest.equals(stored)) throw corruptBackup(source.offset - BACKUP_DIGEST_BYTES, "the digest of what comes before", "another");
+    if (!digest.equals(stored))
+      throw corruptBackup(source.offset - BACKUP_DIGEST_BYTES, "the digest of what comes before", "another");
     if ((await source.take(1)).byteLength > 0) throw corruptBackup(source.offset - 1, "the end", "further bytes");
     return { description, bytes: source.offset, digest: digest.toString("hex") };
   } finally {
@@ -120,7 +125,8 @@ async function readSlices(source: ByteSource, parts: BackupParts): Promise<void>
     const view = new DataView(header.buffer, header.byteOffset, header.byteLength);
     const bytes = view.getUint32(0, true);
     const crc = view.getUint32(4, true);
-    if (bytes > BACKUP_SLICE_BYTES_MAX) throw corruptBackup(at, `a slice of at most ${BACKUP_SLICE_BYTES_MAX} bytes`, `one of ${bytes}`);
+    if (bytes > BACKUP_SLICE_BYTES_MAX)
+      throw corruptBackup(at, `a slice of at most ${BACKUP_SLICE_BYTES_MAX} bytes`, `one of ${bytes}`);
     const isEnd = bytes === 0;
     const slice = await source.takeAll(isEnd ? BACKUP_END_BYTES - BACKUP_SLICE_HEADER_BYTES : bytes, `slice ${number}`);
     if (crc !== backupSliceChecksum(number, slice)) throw corruptBackup(at, `slice ${number}`, "a bad checksum");
@@ -205,7 +211,9 @@ class ByteSource {
   /** Gets the next piece. Returns false at the end. */
   async #next(): Promise<boolean> {
     if (this.#isOver) return false;
-    const { done, value } = await (this.#stop === undefined ? this.#pieces.next() : Promise.race([this.#pieces.next(), this.#stop]));
+    const { done, value } = await (this.#stop === undefined
+      ? this.#pieces.next()
+      : Promise.race([this.#pieces.next(), this.#stop]));
     if (done === true) {
       this.#isOver = true;
       return false;

@@ -6,7 +6,10 @@ import type { LogWrite } from "../storage.ts";
 const waiter = { resolve: (): void => {}, reject: (): void => {} };
 
 function writeOf(index: number, bytes: number): LogWrite {
-  return { vote: undefined, entries: [{ index, term: 1, clockMs: 0, kind: "command", featureLevel: 1, record: new Uint8Array(bytes) }] };
+  return {
+    vote: undefined,
+    entries: [{ index, term: 1, clockMs: 0, kind: "command", featureLevel: 1, record: new Uint8Array(bytes) }],
+  };
 }
 
 test("large writes that follow small ones use the same few buffers again and again", () => {

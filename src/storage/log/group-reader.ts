@@ -34,7 +34,8 @@ export class GroupReader {
    */
   read(segment: Segment, offset: number): Uint8Array {
     // The group in memory is still correct, because no place of a segment is written twice.
-    const isKept = this.#bytes > 0 && this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
+    const isKept =
+      this.#bytes > 0 && this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
     if (isKept) return this.#buffer.subarray(0, this.#bytes);
     this.#bytes = 0;
     const file = segment.file ?? this.#fileSystem.open(segment.path, "read");

@@ -17,11 +17,13 @@ export function checkLogWrite(
 ): EngineError | undefined {
   if (log === undefined) return invalidArgument("write", "the log has no base yet");
   const { vote, entries } = write;
-  if (vote !== undefined && !(Number.isSafeInteger(vote.term) && vote.term >= 0)) return invalidArgument("vote", `term ${vote.term}`);
+  if (vote !== undefined && !(Number.isSafeInteger(vote.term) && vote.term >= 0))
+    return invalidArgument("vote", `term ${vote.term}`);
   const first = entries[0];
   if (first === undefined) return undefined;
   const { base, lastIndex } = log;
-  if (first.index > lastIndex + 1) return invalidArgument("entries", `entry ${first.index} after entry ${lastIndex} leaves a gap`);
+  if (first.index > lastIndex + 1)
+    return invalidArgument("entries", `entry ${first.index} after entry ${lastIndex} leaves a gap`);
   if (first.index <= base.lastIncludedIndex) {
     return invalidArgument("entries", `entry ${first.index} is at or below the base, ${base.lastIncludedIndex}`);
   }

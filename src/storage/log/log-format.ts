@@ -133,7 +133,11 @@ export function wholeSectors(bytes: number): number {
 }
 
 /** Writes the header of a record. Returns the offset at which the record's bytes begin. */
-export function writeRecordHeader(view: DataView, offset: number, record: { readonly kind: number; readonly bytes: number }): number {
+export function writeRecordHeader(
+  view: DataView,
+  offset: number,
+  record: { readonly kind: number; readonly bytes: number },
+): number {
   view.setUint32(offset, record.bytes, true);
   view.setUint32(offset + 4, record.kind, true);
   return offset + LOG_RECORD_HEADER_BYTES;

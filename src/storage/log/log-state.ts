@@ -83,7 +83,8 @@ export class LogState {
         if (end - from < 32) return "an entry cut short";
         const index = view.getFloat64(from + 8, true);
         const term = view.getFloat64(from + 16, true);
-        if (!(index > this.base.meta.lastIncludedIndex && index <= this.lastIndex + 1)) return `entry ${index} behind ${this.lastIndex}`;
+        if (!(index > this.base.meta.lastIncludedIndex && index <= this.lastIndex + 1))
+          return `entry ${index} behind ${this.lastIndex}`;
         if (index < this.firstIndex) {
           this.#beginAt(index, term);
           lowest = Infinity;
@@ -118,7 +119,14 @@ export class LogState {
   /** Returns the head for a new segment after `previous`, in which the log goes on. */
   nextHead(previous: number): SegmentHead {
     const { vote, base, lastIndex, lastTerm } = this;
-    return { segment: previous + 1, previous, lastIndex, lastTerm, vote: { term: vote.term, votedFor: vote.votedFor ?? null }, base };
+    return {
+      segment: previous + 1,
+      previous,
+      lastIndex,
+      lastTerm,
+      vote: { term: vote.term, votedFor: vote.votedFor ?? null },
+      base,
+    };
   }
 
   /**

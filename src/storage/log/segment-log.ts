@@ -125,7 +125,13 @@ export class SegmentLog {
       base,
     };
     const segment = createSegment(options, { head, groupNumber: 1 });
-    return new SegmentLog(options, { state: new LogState(head), index: new GroupIndex(), segments: [segment], groupNumber: 1, spareBytes });
+    return new SegmentLog(options, {
+      state: new LogState(head),
+      index: new GroupIndex(),
+      segments: [segment],
+      groupNumber: 1,
+      spareBytes,
+    });
   }
 
   get state(): LogState {
@@ -206,7 +212,10 @@ export class SegmentLog {
       this.#state.terms.at(lastIncludedIndex) === lastIncludedTerm,
       "a state that keeps the log has the log's term at its last index",
     );
-    assertInvariant(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a state is not older than the one named before it");
+    assertInvariant(
+      lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex,
+      "a state is not older than the one named before it",
+    );
     this.#writeGroup([jsonGroup(RECORD_BASE, base)]);
   }
 
@@ -244,7 +253,8 @@ export class SegmentLog {
     let next = range.from;
     for (let item = this.#index.find(range.from); item >= 0 && item < this.#index.count; item++) {
       // If a later group has replaced some entries, they are not read from the earlier group.
-      const through = item + 1 < this.#index.count ? Math.min(range.through, this.#index.firstIndexOf(item + 1) - 1) : range.through;
+      const through =
+        item + 1 < this.#index.count ? Math.min(range.through, this.#index.firstIndexOf(item + 1) - 1) : range.through;
       const location = this.#index.locationOf(item);
       const segment = this.#segmentOf(location.segment);
       const group = this.#groups.read(segment, location.offset);
@@ -536,7 +546,8 @@ function lastRun(group: Uint8Array, range: { readonly from: number; readonly thr
       const index = view.getFloat64(start + 8, true);
       // An entry replaces the one with its index and all after it.
       if (index - range.from < found.length) found.length = Math.max(0, index - range.from);
-      if (index >= range.from && index <= range.through && index - range.from === found.length) found.push(group.subarray(start, end));
+      if (index >= range.from && index <= range.through && index - range.from === found.length)
+        found.push(group.subarray(start, end));
     }
     at = end;
   }

@@ -57,7 +57,8 @@ async function openedEntries(fileSystem: SimFileSystem): Promise<readonly string
   return entries;
 }
 
-const expected = (count: number): readonly string[] => plain(PAYLOADS.slice(0, count).map((payload, at) => entry(at + 1, 1, payload)));
+const expected = (count: number): readonly string[] =>
+  plain(PAYLOADS.slice(0, count).map((payload, at) => entry(at + 1, 1, payload)));
 
 async function openError(fileSystem: SimFileSystem): Promise<EngineError> {
   const opened = openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
@@ -80,11 +81,16 @@ describe("a log with a feature level that this program does not know", () => {
     sealEntry(entry(index, term).record, { index, term, clockMs: index, kind: "command", featureLevel: FEATURE_LEVEL + 1 });
 
   async function assertRefused(fileSystem: SimFileSystem): Promise<void> {
-    const contents = (): unknown => fileSystem.paths().map((path) => [path, Buffer.from(fileSystem.contents(path)).toString("base64")]);
+    const contents = (): unknown =>
+      fileSystem.paths().map((path) => [path, Buffer.from(fileSystem.contents(path)).toString("base64")]);
     const before = contents();
     const error = await openError(fileSystem);
     assert.ok(EngineError.is(error, "INCOMPATIBLE"), error.message);
-    assert.deepEqual(error.details, { what: "feature level", found: String(FEATURE_LEVEL + 1), supported: String(FEATURE_LEVEL) });
+    assert.deepEqual(error.details, {
+      what: "feature level",
+      found: String(FEATURE_LEVEL + 1),
+      supported: String(FEATURE_LEVEL),
+    });
     assert.match(error.message, new RegExp(`written by ${VERSION.replaceAll(".", "\\.")}`));
     assert.deepEqual(contents(), before);
   }

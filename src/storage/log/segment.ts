@@ -164,7 +164,8 @@ export class SegmentReader {
     read: (value: object | undefined) => Head | undefined,
   ): { readonly head: Head; readonly number: number; readonly bytes: number } {
     const group = this.group(0);
-    const view = group === undefined ? undefined : new DataView(group.bytes.buffer, group.bytes.byteOffset, group.bytes.byteLength);
+    const view =
+      group === undefined ? undefined : new DataView(group.bytes.buffer, group.bytes.byteOffset, group.bytes.byteLength);
     const isHead = group?.header.kind === "head" && view!.getUint32(GROUP_HEADER_BYTES + 4, true) === kind;
     const head = isHead ? read(decodeJson(group.bytes.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES))) : undefined;
     if (group === undefined || head?.segment !== this.number) {

@@ -30,7 +30,13 @@ export type StoreRequestBody =
    * Writes one part of a batch. The disk may use the bytes until it has answered. A part is refused
    * if it is not the first and the part before it is missing.
    */
-  | { readonly kind: "writeStore"; readonly store: string; readonly part: Uint8Array; readonly first: boolean; readonly last: boolean }
+  | {
+      readonly kind: "writeStore";
+      readonly store: string;
+      readonly part: Uint8Array;
+      readonly first: boolean;
+      readonly last: boolean;
+    }
   | { readonly kind: "syncStore"; readonly store: string }
   /** The answer is a number for readStore. */
   | { readonly kind: "beginReading"; readonly store: string; readonly start: Uint8Array; readonly end: Uint8Array }
@@ -195,7 +201,11 @@ export class DiskStores {
     const path = `${directory}/${name}`;
     if (name.startsWith("module-")) {
       if (openStore === undefined) {
-        const what = { what: "record store", found: `a module's, in ${path}`, supported: "the store that the engine was opened with" };
+        const what = {
+          what: "record store",
+          found: `a module's, in ${path}`,
+          supported: "the store that the engine was opened with",
+        };
         throw new EngineError("INCOMPATIBLE", `the data are in the store of a module, in ${path}: open with that module`, what);
       }
       return guarded(path, "open", () => openStore(path)).then((store) => new ForeignStore(path, store));

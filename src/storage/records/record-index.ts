@@ -126,7 +126,8 @@ function parse(bytes: Uint8Array, at: number, length: number): void {
   const upper = ((bytes[at + 1]! << 24) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 8) | bytes[at + 4]!) >>> 0;
   if (upper > 0x1fffff) return;
   parsed.tag = bytes[at]!;
-  parsed.high = upper * 4294967296 + (((bytes[at + 5]! << 24) | (bytes[at + 6]! << 16) | (bytes[at + 7]! << 8) | bytes[at + 8]!) >>> 0);
+  parsed.high =
+    upper * 4294967296 + (((bytes[at + 5]! << 24) | (bytes[at + 6]! << 16) | (bytes[at + 7]! << 8) | bytes[at + 8]!) >>> 0);
   parsed.low = ((bytes[at + 9]! << 24) | (bytes[at + 10]! << 16) | (bytes[at + 11]! << 8) | bytes[at + 12]!) >>> 0;
 }
 
@@ -166,7 +167,9 @@ export function writeNumberKey(
 }
 
 /** Returns the numbers of a key, or undefined if it is not a number key. */
-export function readNumberKey(key: Uint8Array): { readonly tag: number; readonly high: number; readonly low: number } | undefined {
+export function readNumberKey(
+  key: Uint8Array,
+): { readonly tag: number; readonly high: number; readonly low: number } | undefined {
   parse(key, 0, key.length);
   return parsed.tag < 0 ? undefined : { ...parsed };
 }
@@ -345,7 +348,10 @@ export class RecordIndex {
 
 /** The records of a range, as they were when this object was made. */
 export class FrozenIndex {
-  readonly #numbers: readonly { readonly tag: number; readonly chunks: readonly { readonly chunk: Chunk; readonly count: number }[] }[];
+  readonly #numbers: readonly {
+    readonly tag: number;
+    readonly chunks: readonly { readonly chunk: Chunk; readonly count: number }[];
+  }[];
   readonly #others: readonly OtherEntry[];
   readonly #range: { readonly start: Uint8Array; readonly end?: Uint8Array | undefined; readonly reverse?: boolean | undefined };
   readonly #onRelease: () => void;
@@ -382,7 +388,8 @@ export class FrozenIndex {
       const number = this.#numberAt();
       const other = this.#others[this.#other];
       if (number === undefined && other === undefined) return undefined;
-      const order = number === undefined ? 1 : other === undefined ? -1 : compareKeys(number.key, other.key) * (isReverse ? -1 : 1);
+      const order =
+        number === undefined ? 1 : other === undefined ? -1 : compareKeys(number.key, other.key) * (isReverse ? -1 : 1);
       const found = order < 0 ? number! : other!;
       if (order < 0) this.#step();
       else this.#other += isReverse ? -1 : 1;
@@ -406,7 +413,11 @@ export class FrozenIndex {
     if (keys === undefined || at === undefined) return undefined;
     const { chunk } = at;
     const slot = this.#slot;
-    return { key: numberKey(keys.tag, chunk.high[slot]!, chunk.low[slot]!), place: chunk.place[slot]!, bytes: chunk.bytes[slot]! };
+    return {
+      key: numberKey(keys.tag, chunk.high[slot]!, chunk.low[slot]!),
+      place: chunk.place[slot]!,
+      bytes: chunk.bytes[slot]!,
+    };
   }
 
   #step(): void {

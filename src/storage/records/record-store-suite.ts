@@ -203,7 +203,11 @@ const CASES: readonly Case[] = [
       await store.write({ puts: many, deletes: [] });
       await store.write({ puts: [], deletes: many.filter((_, at) => at % 2 === 0).map(([key]) => key) });
       await store.sync();
-      same(hex((await store.get(text("large")))!.subarray(2_999_900)), hex(large.subarray(2_999_900)), "the end of a large value");
+      same(
+        hex((await store.get(text("large")))!.subarray(2_999_900)),
+        hex(large.subarray(2_999_900)),
+        "the end of a large value",
+      );
       const found = await read(store, { start: numberKey(114, 0, 0), end: numberKey(115, 0, 0) });
       same(found.length, 10_000, "entries");
       same(show(found[4_321]![1]), "value 8643", "one of them");

@@ -51,7 +51,10 @@ interface Tail {
  * Opens a store. Throws CORRUPT with the file and the offset, INCOMPATIBLE for a newer format, or a
  * FileError.
  */
-export function openSegmentStore(options: SegmentStoreOptions, onProgress?: (bytes: number, bytesMax: number) => void): SegmentStore {
+export function openSegmentStore(
+  options: SegmentStoreOptions,
+  onProgress?: (bytes: number, bytesMax: number) => void,
+): SegmentStore {
   const { directory, fileSystem } = options;
   const numbers = fileSystem.exists(directory) ? listStoreSegments(options) : [];
   const first = numbers[0];
@@ -63,7 +66,12 @@ export function openSegmentStore(options: SegmentStoreOptions, onProgress?: (byt
   try {
     for (const [at, number] of numbers.entries()) {
       if (number !== first + at) {
-        throw corrupt({ path: storeSegmentPath(directory, first + at), offset: 0, expected: `segment ${first + at}`, found: "no file" });
+        throw corrupt({
+          path: storeSegmentPath(directory, first + at),
+          offset: 0,
+          expected: `segment ${first + at}`,
+          found: "no file",
+        });
       }
       opened.push(openStoreSegment(options, number, window));
     }
@@ -177,7 +185,10 @@ class SegmentScan {
   /** The number of records that the last complete batch gives. */
   records = 0;
 
-  read(from: OpenedStoreSegment, about: { readonly ends: number | undefined; readonly onProgress: (bytes: number) => void }): void {
+  read(
+    from: OpenedStoreSegment,
+    about: { readonly ends: number | undefined; readonly onProgress: (bytes: number) => void },
+  ): void {
     const { reader, headBytes } = from;
     if (from.groupNumber <= this.groupNumber) {
       const expected = `${groupNumberText(this.groupNumber + 1)} or later`;
@@ -205,7 +216,8 @@ class SegmentScan {
     let offset = headBytes;
     while (offset < ends) {
       const group = reader.group(offset);
-      const part = group?.header.kind === "data" && group.header.number === this.groupNumber + 1 ? readPart(group.bytes) : undefined;
+      const part =
+        group?.header.kind === "data" && group.header.number === this.groupNumber + 1 ? readPart(group.bytes) : undefined;
       const place = slot * OFFSET_SPAN + offset;
       const problem =
         part === undefined

@@ -25,12 +25,15 @@ function optionsOf(fileSystem: SimFileSystem, segmentBytes = 4096): SegmentStore
 function contents(store: SegmentStore): string {
   const reading = store.openReading({ start: new Uint8Array(0) });
   const reader = new BatchReader();
-  for (let page = reading.read(10_000); page !== undefined; page = reading.read(10_000)) assert.equal(reader.add(page), undefined);
+  for (let page = reading.read(10_000); page !== undefined; page = reading.read(10_000))
+    assert.equal(reader.add(page), undefined);
   return describeRecords(reader.puts);
 }
 
 function describeRecords(records: Iterable<readonly [Uint8Array, Uint8Array]>): string {
-  return [...records].map(([key, value]) => `${Buffer.from(key).toString("hex")}=${value.byteLength}:${value[0] ?? ""}`).join(" ");
+  return [...records]
+    .map(([key, value]) => `${Buffer.from(key).toString("hex")}=${value.byteLength}:${value[0] ?? ""}`)
+    .join(" ");
 }
 
 /** The states that the store should have after each of its batches. */
@@ -163,7 +166,8 @@ describe("power lost in a store", () => {
       const store = opened(fileSystem, `crash at ${at}`);
       const before = contents(store);
       model.check(before, `crash at ${at}`);
-      for (const { part, last } of packBatch({ puts: [[new Uint8Array([1]), new Uint8Array(9)]], deletes: [] })) store.write(part, last);
+      for (const { part, last } of packBatch({ puts: [[new Uint8Array([1]), new Uint8Array(9)]], deletes: [] }))
+        store.write(part, last);
       store.sync();
       fileSystem.crash();
       assert.equal(contents(opened(fileSystem, "after going on")), `01=9:0${before === "" ? "" : " "}${before}`);
@@ -245,7 +249,10 @@ describe("power lost in a store", () => {
 
 describe("the files of a store", () => {
   /** Writes batches of up to a sector each. The first `synced` of them are synced. */
-  function written(synced: number, unsynced: number): { readonly fileSystem: SimFileSystem; readonly path: string; readonly model: Model } {
+  function written(
+    synced: number,
+    unsynced: number,
+  ): { readonly fileSystem: SimFileSystem; readonly path: string; readonly model: Model } {
     const fileSystem = newSim();
     const model = new Model();
     const store = SegmentStore.begin(optionsOf(fileSystem, 65_536));
@@ -349,7 +356,10 @@ describe("the files of a store", () => {
       const fileSystem = newSim();
       const store = SegmentStore.begin(optionsOf(fileSystem));
       const put = (at: number, bytes: number): void => {
-        for (const { part, last } of packBatch({ puts: [[numberKey(114, at, 0), new Uint8Array(bytes).fill(at)]], deletes: [] })) {
+        for (const { part, last } of packBatch({
+          puts: [[numberKey(114, at, 0), new Uint8Array(bytes).fill(at)]],
+          deletes: [],
+        })) {
           store.write(part, last);
         }
       };

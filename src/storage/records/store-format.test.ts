@@ -53,7 +53,8 @@ for (const thread of ["worker", "inline"] as const) {
     assert.equal(read, RECORDS);
     // One buffer is read while another is filled. Each of them may be replaced once by a longer
     // one.
-    if (thread === "inline") assert.ok(buffers.size <= 4 && pages > buffers.size + 2, `${buffers.size} buffers for ${pages} pages`);
+    if (thread === "inline")
+      assert.ok(buffers.size <= 4 && pages > buffers.size + 2, `${buffers.size} buffers for ${pages} pages`);
     await storage.close();
   });
 }

@@ -106,7 +106,8 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
     if (kind !== RECORD_PUT && kind !== RECORD_DELETE) return `a record of kind ${kind}`;
     const keyAt = kind === RECORD_PUT ? body + 5 : body + 1;
     const keyBytes = keyAt <= end ? bytes[keyAt - 1]! : 0;
-    if (keyBytes === 0 || keyAt + keyBytes > end || (kind === RECORD_DELETE && keyAt + keyBytes !== end)) return "a record without its key";
+    if (keyBytes === 0 || keyAt + keyBytes > end || (kind === RECORD_DELETE && keyAt + keyBytes !== end))
+      return "a record without its key";
     if (kind === RECORD_PUT) reader.put(keyAt, keyBytes, at, end);
     else reader.delete(keyAt, keyBytes);
     at = end;
@@ -129,7 +130,8 @@ export function putChecksum(bytes: Uint8Array, at: number, end: number): number 
 export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonly value: Uint8Array } | undefined {
   if (record.byteLength < PUT_OVERHEAD_BYTES) return undefined;
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-  if (view.getUint32(0, true) !== record.byteLength - LOG_RECORD_HEADER_BYTES || view.getUint32(4, true) !== RECORD_PUT) return undefined;
+  if (view.getUint32(0, true) !== record.byteLength - LOG_RECORD_HEADER_BYTES || view.getUint32(4, true) !== RECORD_PUT)
+    return undefined;
   if (view.getUint32(LOG_RECORD_HEADER_BYTES, true) !== putChecksum(record, 0, record.byteLength)) return undefined;
   const valueAt = PUT_OVERHEAD_BYTES + record[PUT_OVERHEAD_BYTES - 1]!;
   return { key: record.subarray(PUT_OVERHEAD_BYTES, valueAt), value: record.subarray(valueAt) };

@@ -30,7 +30,14 @@ export function seededRandom(seed: number): Random {
 }
 
 export function meta(lastIncludedIndex = 0, lastIncludedTerm = 0): SnapshotMeta {
-  const configuration = { incoming: ["00000000000000aa"], outgoing: [], learners: [], learnersNext: [], members: [], featureLevel: 1 };
+  const configuration = {
+    incoming: ["00000000000000aa"],
+    outgoing: [],
+    learners: [],
+    learnersNext: [],
+    members: [],
+    featureLevel: 1,
+  };
   return { lastIncludedIndex, lastIncludedTerm, configuration, clockMs: lastIncludedIndex };
 }
 

@@ -12,7 +12,18 @@ import type { Random } from "../../host/random.ts";
 import { SimFileSystem, SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import { ImageWriter } from "../image.ts";
 import type { LogWrite, Storage } from "../storage.ts";
-import { type DirectPort, entry, meta, nameImage, newSim, openSim, plain, readAll, readImage, seededRandom } from "../test/fixture.ts";
+import {
+  type DirectPort,
+  entry,
+  meta,
+  nameImage,
+  newSim,
+  openSim,
+  plain,
+  readAll,
+  readImage,
+  seededRandom,
+} from "../test/fixture.ts";
 
 interface ModelState {
   readonly vote: Vote;
@@ -107,7 +118,10 @@ async function life(model: Model, reopen: Reopen): Promise<void> {
   await storage.close();
 
   storage = await reopen();
-  await model.append(storage, { vote: { term: 3, votedFor: "00000000000000bb" }, entries: [entry(10, 3, 9000), entry(11, 3, 40)] });
+  await model.append(storage, {
+    vote: { term: 3, votedFor: "00000000000000bb" },
+    entries: [entry(10, 3, 9000), entry(11, 3, 40)],
+  });
   for (let index = 12; index <= 18; index++) await model.append(storage, { vote: undefined, entries: [entry(index, 3, 600)] });
   await model.image(storage, { index: 15, term: 3, bytes: 1, resetLog: false });
   await storage.discard(12);
@@ -150,7 +164,9 @@ async function drawnLife(model: Model, reopen: Reopen, random: Random): Promise<
         const replaces = draw(4) === 0 && end > base.index;
         if (replaces || draw(5) === 0) term++;
         const first = replaces ? end - draw(Math.min(5, end - base.index)) : end + 1;
-        const entries = Array.from({ length: draw(4) }, (_, at) => entry(first + at, term, draw(20) === 0 ? 5000 : draw(700), step));
+        const entries = Array.from({ length: draw(4) }, (_, at) =>
+          entry(first + at, term, draw(20) === 0 ? 5000 : draw(700), step),
+        );
         const vote = draw(3) === 0 ? { term, votedFor: draw(2) === 0 ? undefined : "00000000000000aa" } : undefined;
         writes.push(model.append(storage, { vote, entries }));
       }
@@ -173,7 +189,11 @@ async function drawnLife(model: Model, reopen: Reopen, random: Random): Promise<
 }
 
 /** Runs the calls until they end or the power is lost. */
-async function run(fileSystem: SimFileSystem, seed: number, lived: (model: Model, reopen: Reopen) => Promise<void> = life): Promise<Model> {
+async function run(
+  fileSystem: SimFileSystem,
+  seed: number,
+  lived: (model: Model, reopen: Reopen) => Promise<void> = life,
+): Promise<Model> {
   const model = new Model();
   let lost!: (crash: SimulatedCrash) => void;
   const crash = new Promise<never>((_, reject) => (lost = reject));
@@ -212,7 +232,8 @@ async function checkRecovered(storage: Storage, model: Model): Promise<void> {
   assert.fail(problems.join("\n"));
 
   function difference(state: ModelState): string | undefined {
-    if (state.base === undefined || log === undefined) return state.base === undefined && log === undefined ? undefined : "one has no base";
+    if (state.base === undefined || log === undefined)
+      return state.base === undefined && log === undefined ? undefined : "one has no base";
     if (log.vote.term !== state.vote.term || log.vote.votedFor !== state.vote.votedFor) return `vote ${JSON.stringify(log.vote)}`;
     if (log.base.lastIncludedIndex !== state.base.index || log.base.lastIncludedTerm !== state.base.term)
       return `base ${log.base.lastIncludedIndex}`;

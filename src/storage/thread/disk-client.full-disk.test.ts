@@ -9,7 +9,18 @@ import type { Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import { SimFileSystem, SimulatedCrash, type SimOperation } from "../../testing/simulated/sim-file-system.ts";
 import type { Storage } from "../storage.ts";
-import { DIRECTORY, SEGMENT_BYTES, entry, meta, nameImage, newSim, openSim, plain, readAll, seededRandom } from "../test/fixture.ts";
+import {
+  DIRECTORY,
+  SEGMENT_BYTES,
+  entry,
+  meta,
+  nameImage,
+  newSim,
+  openSim,
+  plain,
+  readAll,
+  seededRandom,
+} from "../test/fixture.ts";
 
 const SPARE = `${DIRECTORY}/spare`;
 
@@ -251,7 +262,11 @@ test("if the power is lost at any file call of an opening on a full disk, the ne
       );
       copy.crash();
       const { storage } = await openSim(copy, filledOptions);
-      assert.deepEqual(plain(await readAll(storage)), plain(entries.slice(storage.firstIndex - 1)), `${freeBytes}, crash at ${at}`);
+      assert.deepEqual(
+        plain(await readAll(storage)),
+        plain(entries.slice(storage.firstIndex - 1)),
+        `${freeBytes}, crash at ${at}`,
+      );
       assert.equal(await fill(storage, entries.slice(), 1), undefined, `${freeBytes}, crash at ${at}`);
     }
   }
@@ -275,7 +290,8 @@ test("an unfinished spare is finished after a restart", async () => {
   const first = await openSim(fileSystem, { segmentBytes: 1 << 20 });
   await first.storage.found(meta());
   // Writes the zeros after the log's last group, and two of the four slices of the spare.
-  while (!fileSystem.paths().includes(SPARE) || fileSystem.contents(SPARE).byteLength < 512 << 10) first.port.server.background(false);
+  while (!fileSystem.paths().includes(SPARE) || fileSystem.contents(SPARE).byteLength < 512 << 10)
+    first.port.server.background(false);
   await first.storage.close();
   fileSystem.crash();
   const again = await openSim(fileSystem, { segmentBytes: 1 << 20, background: false });

@@ -228,7 +228,10 @@ class PortStorage implements Storage {
     if (this.#ended !== undefined) throw this.#ended;
     const isRange = Number.isSafeInteger(from) && Number.isSafeInteger(through) && from >= this.#firstIndex && from <= through;
     if (this.#base === undefined || !isRange || through > this.#lastIndex) {
-      throw invalidArgument("range", `${from} to ${through} is not in the log, which is ${this.#firstIndex} to ${this.#lastIndex}`);
+      throw invalidArgument(
+        "range",
+        `${from} to ${through} is not in the log, which is ${this.#firstIndex} to ${this.#lastIndex}`,
+      );
     }
     await this.#settled();
     const entries: Entry[] = [];
@@ -289,7 +292,8 @@ class PortStorage implements Storage {
   async found(meta: SnapshotMeta): Promise<void> {
     const base = this.#base;
     const store = this.#store;
-    if (base !== undefined && this.#lastIndex !== base.lastIncludedIndex) throw invalidArgument("found", "the log holds entries already");
+    if (base !== undefined && this.#lastIndex !== base.lastIncludedIndex)
+      throw invalidArgument("found", "the log holds entries already");
     if (base !== undefined && store !== undefined) {
       const { lastIncludedIndex: index, lastIncludedTerm: term } = base;
       if (index !== meta.lastIncludedIndex || term !== meta.lastIncludedTerm)
@@ -536,7 +540,9 @@ function decodeEntries(bytes: Uint8Array): Entry[] {
   for (let at = 0; at < bytes.byteLength;) {
     const entry = decodeEntry(bytes, at);
     if (entry === undefined)
-      throw new EngineError("INTERNAL", "the disk answered with an entry that cannot be read", { invariant: "verified entries decode" });
+      throw new EngineError("INTERNAL", "the disk answered with an entry that cannot be read", {
+        invariant: "verified entries decode",
+      });
     entries.push(entry);
     at += entry.record.byteLength;
   }

@@ -29,7 +29,13 @@ export type LogRequest =
   | OpenRequest
   | AppendRequest
   | { readonly id: number; readonly kind: "found"; readonly meta: SnapshotMeta }
-  | { readonly id: number; readonly kind: "nameStore"; readonly meta: SnapshotMeta; readonly store: string; readonly resetLog: boolean };
+  | {
+      readonly id: number;
+      readonly kind: "nameStore";
+      readonly meta: SnapshotMeta;
+      readonly store: string;
+      readonly resetLog: boolean;
+    };
 
 export type OtherRequest =
   | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly bytesMax: number }

@@ -7,7 +7,14 @@
  * The queue needs no limit of its own. The callers wait for their answers, and appends are gathered
  * before they are sent.
  */
-import { isLogRequest, type AppendRequest, type DiskReply, type DiskRequest, type LogRequest, type OtherRequest } from "./disk-protocol.ts";
+import {
+  isLogRequest,
+  type AppendRequest,
+  type DiskReply,
+  type DiskRequest,
+  type LogRequest,
+  type OtherRequest,
+} from "./disk-protocol.ts";
 import type { DiskServer } from "./disk-server.ts";
 
 /**

@@ -7,7 +7,15 @@ import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError, invalidArgument, toWire, type WireError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
-import type { AppendRequest, DiskGauges, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
+import type {
+  AppendRequest,
+  DiskGauges,
+  DiskProgress,
+  DiskReply,
+  DiskRequest,
+  DiskValue,
+  RecoveredWire,
+} from "./disk-protocol.ts";
 import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.ts";
 import { foundingBase, SEGMENT_BYTES, SEGMENT_BYTES_MIN, FILL_SLICE_BYTES, SegmentLog } from "../log/segment-log.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
@@ -257,7 +265,8 @@ export class DiskServer {
     const log = this.#log;
     const stateBytes = this.#identityBytes + this.#stores.diskBytes;
     const times = { syncs: log?.syncs ?? 0, syncMs: log?.syncTotalMs ?? 0, commits: this.#commits, commitMs: this.#commitMs };
-    if (log === undefined) return { firstIndex: 0, logBytes: 0, diskBytes: stateBytes, syncMs: 0, times, full: false, reserveBytes: 0 };
+    if (log === undefined)
+      return { firstIndex: 0, logBytes: 0, diskBytes: stateBytes, syncMs: 0, times, full: false, reserveBytes: 0 };
     return {
       firstIndex: log.state.firstIndex,
       logBytes: log.bytesBehindBase,
@@ -274,7 +283,8 @@ export class DiskServer {
       const wire = toWire(diskError(error, this.gauges.diskBytes));
       // If a batch for a store does not fit on the disk, only the batch is given up. The log goes
       // on.
-      if (isNoSpace(error) && request !== undefined && this.#mayBeGivenUp(request, error)) return { id, error: wire, gauges: this.gauges };
+      if (isNoSpace(error) && request !== undefined && this.#mayBeGivenUp(request, error))
+        return { id, error: wire, gauges: this.gauges };
       this.failure ??= wire;
       return { id, error: this.failure, fatal: true };
     }

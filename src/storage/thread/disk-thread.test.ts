@@ -12,7 +12,12 @@ let directories = 0;
 const newDirectory = (): string => `${root}/d${directories++}/made`;
 
 for (const thread of ["worker", "inline"] as const) {
-  const options = (directory: string): DiskStorageOptions => ({ directory, unsafeNoFsync: false, thread, segmentBytes: 128 * 1024 });
+  const options = (directory: string): DiskStorageOptions => ({
+    directory,
+    unsafeNoFsync: false,
+    thread,
+    segmentBytes: 128 * 1024,
+  });
 
   test(`everything is found again after closing and opening, ${thread}`, async () => {
     const directory = newDirectory();
@@ -29,7 +34,10 @@ for (const thread of ["worker", "inline"] as const) {
     await storage.close();
 
     const progress: number[] = [];
-    const reopened = await openDiskStorage({ ...options(directory), onProgress: ({ bytes, bytesMax }) => progress.push(bytes / bytesMax) });
+    const reopened = await openDiskStorage({
+      ...options(directory),
+      onProgress: ({ bytes, bytesMax }) => progress.push(bytes / bytesMax),
+    });
     assert.equal(Buffer.from(reopened.recovered.identity!).toString(), "me");
     assert.deepEqual(reopened.recovered.log!.vote, { term: 4, votedFor: "00000000000000aa" });
     assert.deepEqual(plain(await readAll(reopened)), plain(entries.slice(reopened.firstIndex - 1)));
@@ -86,7 +94,10 @@ test("if the disk thread ends by itself, the storage fails, and close() still re
 
 test("a disk thread that cannot start gives DISK_FAILED", async () => {
   const broken = new URL("data:text/javascript,throw new Error('broken')");
-  await assert.rejects(openDiskStorage({ directory: newDirectory(), unsafeNoFsync: false, thread: "worker", workerUrl: broken }), {
-    code: "DISK_FAILED",
-  });
+  await assert.rejects(
+    openDiskStorage({ directory: newDirectory(), unsafeNoFsync: false, thread: "worker", workerUrl: broken }),
+    {
+      code: "DISK_FAILED",
+    },
+  );
 });

@@ -29,7 +29,9 @@ const INLINE_IDLE_MS = 5;
  * Starts the disk thread and locks the directory. Makes the directory if there is none. Rejects
  * with IN_USE, NO_SPACE, DISK_FAILED or INVALID_ARGUMENT.
  */
-export async function openDiskThread(options: DiskOptions & { readonly workerUrl?: URL | string | undefined }): Promise<DiskPort> {
+export async function openDiskThread(
+  options: DiskOptions & { readonly workerUrl?: URL | string | undefined },
+): Promise<DiskPort> {
   const { directory, unsafeNoFsync, waitForDirMs = 0, segmentBytes, store, workerUrl } = options;
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
   checkThreadFile(file);

@@ -70,7 +70,8 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
     const until = performance.now() + BUSY_MS_MAX;
     for (let idle = false; ;) {
       const seen = Atomics.load(bell, 0);
-      for (let got = receiveMessageOnPort(port); got !== undefined; got = receiveMessageOnPort(port)) push(got.message as DiskRequest);
+      for (let got = receiveMessageOnPort(port); got !== undefined; got = receiveMessageOnPort(port))
+        push(got.message as DiskRequest);
       if (queue.runOne()) {
         idle = false;
       } else if (queue.isWaiting) {

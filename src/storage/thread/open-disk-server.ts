@@ -39,7 +39,10 @@ export async function openDiskServer(
     if (options.isLocked !== true) lock = await lockDataDirectory(directory, random, options.waitForDirMs);
     const openStore = await recordStoreOpener(options.store);
     const now = (): number => performance.now();
-    return { server: createDiskServer({ fileSystem, directory, options: { random, segmentBytes, now, openStore, onProgress } }), lock };
+    return {
+      server: createDiskServer({ fileSystem, directory, options: { random, segmentBytes, now, openStore, onProgress } }),
+      lock,
+    };
   } catch (error) {
     lock.release();
     throw FileError.is(error) ? diskError(error, 0) : error;

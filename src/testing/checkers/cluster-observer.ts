@@ -141,7 +141,10 @@ export class ClusterObserver {
   open(
     machine: SimMachine,
     id: MemberId,
-  ): StorageOnlooker & { readonly observe: (look: () => NodeInside) => void; readonly onRecovered: (recovered: Recovered) => void } {
+  ): StorageOnlooker & {
+    readonly observe: (look: () => NodeInside) => void;
+    readonly onRecovered: (recovered: Recovered) => void;
+  } {
     const { name } = machine;
     const member = this.#members.get(name) ?? new ObservedMember(name, id, machine);
     this.#members.set(name, member);

@@ -88,13 +88,16 @@ export class LeaseHistory {
       if (record.revokeCalledAt === undefined) this.#fail(record, `was revoked at revision ${revision}, and nobody asked for it`);
     } else {
       this.#checkNotEarly(record);
-      const isHeld = record.held !== undefined && !record.isAbandoned && record.revokeCalledAt === undefined && record.process.alive;
-      if (this.#promises.keptLive && record.isKept && isHeld) this.#fail(record, `expired at revision ${revision} though it was kept`);
+      const isHeld =
+        record.held !== undefined && !record.isAbandoned && record.revokeCalledAt === undefined && record.process.alive;
+      if (this.#promises.keptLive && record.isKept && isHeld)
+        this.#fail(record, `expired at revision ${revision} though it was kept`);
     }
     const { held, process } = record;
     if (held === undefined || !process.alive) return;
     const remainingMs = held.remainingMs();
-    if (remainingMs > 0) this.#fail(record, `ended at revision ${revision} while its holder relied on it for another ${remainingMs} ms`);
+    if (remainingMs > 0)
+      this.#fail(record, `ended at revision ${revision} while its holder relied on it for another ${remainingMs} ms`);
   }
 
   #checkNotEarly(record: LeaseRecord): void {
@@ -103,7 +106,8 @@ export class LeaseHistory {
     const calls = answeredAt === undefined ? renewals : [calledAt, ...renewals];
     for (const call of calls) {
       const earliest = call + ttlMs / (1 + this.#drift) - ROUNDING_MS;
-      if (endedAt < earliest) this.#fail(record, `ended at ${endedAt}, ${earliest - endedAt} ms before its time after the call at ${call}`);
+      if (endedAt < earliest)
+        this.#fail(record, `ended at ${endedAt}, ${earliest - endedAt} ms before its time after the call at ${call}`);
     }
   }
 
@@ -123,7 +127,8 @@ export class LeaseHistory {
     const last = Math.max(answeredAt, ...renewals.map((call) => call + lateMsMax));
     const latest = last + ttlMs * (1 + this.#drift) + lateMsMax;
     const endedAt = record.endedAt ?? now;
-    if (endedAt > latest) this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms beyond its time and what is allowed`);
+    if (endedAt > latest)
+      this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms beyond its time and what is allowed`);
   }
 
   #fail(record: LeaseRecord, finding: string): never {

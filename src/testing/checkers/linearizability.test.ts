@@ -124,7 +124,11 @@ test("a read of several keys that mixes two revisions is rejected", () => {
 test("an acknowledged write that is missing, or has the revision of another write, is rejected", () => {
   const data = model([["a", "1"]]);
   rejectedByRevision([put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })], data, /does not exist/);
-  rejectedByRevision([put(0, 1, "a", "1", { revision: 2 }), put(0, 3, "a", "2", { revision: 2 })], data, /not what revision 2 changed/);
+  rejectedByRevision(
+    [put(0, 1, "a", "1", { revision: 2 }), put(0, 3, "a", "2", { revision: 2 })],
+    data,
+    /not what revision 2 changed/,
+  );
 });
 
 test("a write that happened although it was refused, or that nobody asked for, is rejected", () => {
@@ -244,7 +248,11 @@ test("a transaction must do exactly once what the model does at its revision, wh
   rejectedByRevision([first, unknown], twice, /second time/);
   rejectedByRevision([first, transfer(2, ["2", "3"], { outcome: "refused" })], whole, /refused write is there/);
   // The comparison of this transaction fails with these data.
-  rejectedByRevision([transfer(0, ["2", "3"], { outcome: "unknown" })], dataOf(puts(2, { a: "2", b: "3" })), /revision 2 changed/);
+  rejectedByRevision(
+    [transfer(0, ["2", "3"], { outcome: "unknown" })],
+    dataOf(puts(2, { a: "2", b: "3" })),
+    /revision 2 changed/,
+  );
 });
 
 test("an update may replace only the value that its last try has seen", () => {
@@ -312,7 +320,8 @@ test("an eventual answer must keep its limit on staleness and its minimum revisi
   const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const node = "n2#1";
   const writes = [put(0, 1, "a", "1", { revision: 2, node }), put(2, 3, "a", "2", { revision: 3, node })];
-  const old = (parts: Partial<Operation>): Operation => query(10, history.at("a", 2), { consistency: "eventual", revision: 2, ...parts });
+  const old = (parts: Partial<Operation>): Operation =>
+    query(10, history.at("a", 2), { consistency: "eventual", revision: 2, ...parts });
   checkLinearizability([...writes, old({}), old({ staleMsMax: 8 })], history);
   rejectedByRevision([...writes, old({ staleMsMax: 6 })], history, /older/);
   rejectedByRevision([...writes, old({ minRevision: 3 })], history, /behind the revision/);

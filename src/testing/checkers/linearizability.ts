@@ -68,7 +68,8 @@ function checkTold(operation: Operation, model: DataModel): void {
   const { told, body } = operation;
   if (told === undefined) return;
   const asked = pastOf(body);
-  if (told.revision > model.revision) fail(`the error names a revision that does not exist (the last is ${model.revision})`, operation);
+  if (told.revision > model.revision)
+    fail(`the error names a revision that does not exist (the last is ${model.revision})`, operation);
   // The first revision of history can still be read. But a second compaction to it is refused.
   const isSo = asked.some((revision) =>
     told.code === "FUTURE_REVISION"
@@ -239,7 +240,8 @@ function claimTxn(
       const found = change.events[at] as DataEvent;
       return found.kind === event.kind && found.key === event.key && found.value === event.value && found.cause === event.cause;
     });
-  if (!same) fail(`revision ${revision} changed ${JSON.stringify(change?.events)}, and the model ${JSON.stringify(events)}`, operation);
+  if (!same)
+    fail(`revision ${revision} changed ${JSON.stringify(change?.events)}, and the model ${JSON.stringify(events)}`, operation);
   claimRevision(operation, revision, claimed);
 }
 
@@ -264,7 +266,13 @@ function checkQuery(operation: Operation, body: OperationBody & { readonly kind:
  * Checks that the change at `revision` is this operation's write, and that no other operation has
  * that revision.
  */
-function claim(operation: Operation, revision: number, event: DataEvent, model: DataModel, claimed: Map<number, Operation>): void {
+function claim(
+  operation: Operation,
+  revision: number,
+  event: DataEvent,
+  model: DataModel,
+  claimed: Map<number, Operation>,
+): void {
   const change = model.change(revision);
   const found = change?.events[0];
   const fits =
@@ -315,7 +323,8 @@ function checkRange(operation: Operation, body: OperationBody & { readonly kind:
   const values = body.values ?? [];
   const same = values.length === wanted.length && values.every((value, at) => sameValue(value, wanted[at] as ReadValue));
   if (!same) fail(`a range holds ${JSON.stringify(values)} where the model has ${JSON.stringify(wanted)}`, operation);
-  if (body.count !== undefined && body.count !== expected.length) fail(`a range counts ${body.count} of ${expected.length}`, operation);
+  if (body.count !== undefined && body.count !== expected.length)
+    fail(`a range counts ${body.count} of ${expected.length}`, operation);
 }
 
 /**
@@ -330,7 +339,8 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
     const { body } = operation;
     for (const value of valuesOf(body)) writers.set(value, operation);
     if (body.kind === "increment" && operation.outcome !== "refused") openIncrements.add(`${body.key} ${body.by}`);
-    if (body.kind === "delete" && operation.outcome === "unknown") openDeletes.set(body.key, (openDeletes.get(body.key) ?? 0) + 1);
+    if (body.kind === "delete" && operation.outcome === "unknown")
+      openDeletes.set(body.key, (openDeletes.get(body.key) ?? 0) + 1);
   }
   const done = new Map<Operation, number>();
   for (let revision = 2; revision <= model.revision; revision++) {
@@ -350,7 +360,8 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
       if (event.kind === "put") {
         const writer = writers.get(event.value);
         if (writer === undefined && openIncrements.delete(`${event.key} ${stepAt(event.key, revision, model)}`)) continue;
-        if (writer !== undefined && model.putAt(event.value) !== revision) fail(`revision ${revision} puts a value a second time`, writer);
+        if (writer !== undefined && model.putAt(event.value) !== revision)
+          fail(`revision ${revision} puts a value a second time`, writer);
         if (writer?.body.kind === "update") checkUpdate(writer, writer.body, event.value, revision, model);
         if (writer === undefined || !("key" in writer.body) || writer.body.key !== event.key) {
           fail(`revision ${revision} puts ${event.key} = ${event.value}, which nobody asked for`);
@@ -424,7 +435,8 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
    * only those that ended long enough before it.
    */
   const rises: Operation[] = [];
-  const revisionOf = (operation: Operation | undefined): number => (operation === undefined ? 1 : (revisions.get(operation) as number));
+  const revisionOf = (operation: Operation | undefined): number =>
+    operation === undefined ? 1 : (revisions.get(operation) as number);
   let ended = 0;
   for (const operation of byCall) {
     for (let before = byEnd[ended]; before !== undefined && before.end < operation.call; before = byEnd[++ended]) {
@@ -491,7 +503,11 @@ function firstFit(operation: Operation, floor: number, model: DataModel): number
 }
 
 /** Returns the first revision with this count, because the answer to a count has no revision. */
-function firstCount({ prefix, found }: OperationBody & { readonly kind: "query" }, floor: number, model: DataModel): number | undefined {
+function firstCount(
+  { prefix, found }: OperationBody & { readonly kind: "query" },
+  floor: number,
+  model: DataModel,
+): number | undefined {
   for (let revision = floor; revision <= model.revision; revision++) {
     if (model.range(prefix, revision).length === found?.count) return revision;
   }

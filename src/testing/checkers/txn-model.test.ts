@@ -41,7 +41,11 @@ test("operations see the writes of earlier operations, and all comparisons see t
       { kind: "delete", deleted: 2, before: [a, b], revision: 5 },
       {
         kind: "txn",
-        answer: { succeeded: true, revision: 5, results: [{ kind: "range", found: { values: [c], count: 1, more: false }, revision: 5 }] },
+        answer: {
+          succeeded: true,
+          revision: 5,
+          results: [{ kind: "range", found: { values: [c], count: 1, more: false }, revision: 5 }],
+        },
       },
       {
         kind: "range",
@@ -65,7 +69,8 @@ test("operations see the writes of earlier operations, and all comparisons see t
 });
 
 test("a missing key compares as zeros, and no comparison of its value is true", () => {
-  const holds = (compare: NonNullable<Txn["compare"]>[number]): boolean => runTxn(filled(), "", 4, { compare: [compare] }).answer.succeeded;
+  const holds = (compare: NonNullable<Txn["compare"]>[number]): boolean =>
+    runTxn(filled(), "", 4, { compare: [compare] }).answer.succeeded;
   assert.deepEqual(
     [
       holds({ key: "x", version: 0 }),

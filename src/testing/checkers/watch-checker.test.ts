@@ -23,7 +23,12 @@ const events = (revision: number, ...list: readonly WatchedEvent[]): WatchedBatc
   events: list,
   more: false,
 });
-const part = (revision: number, ...list: readonly WatchedEvent[]): WatchedBatch => ({ kind: "events", revision, events: list, more: true });
+const part = (revision: number, ...list: readonly WatchedEvent[]): WatchedBatch => ({
+  kind: "events",
+  revision,
+  events: list,
+  more: true,
+});
 const FIRST = events(2, put("a/1", "v1", true));
 const SECOND = events(4, put("a/1", "v3", false, "v1"));
 const GONE = events(5, { kind: "delete", key: "a/1", value: "", created: false, cause: "expiry", prevValue: "v3" });
@@ -70,7 +75,11 @@ test("an event with a wrong value, previous value, cause or creation is rejected
   rejected(watch([FIRST, events(4, put("a/1", "v3", false, "v2"))]), /not what happened/);
   rejected(watch([events(2, put("a/1", "v1", false))]), /not what happened/);
   rejected(
-    watch([FIRST, SECOND, events(5, { kind: "delete", key: "a/1", value: "", created: false, cause: "request", prevValue: "v3" })]),
+    watch([
+      FIRST,
+      SECOND,
+      events(5, { kind: "delete", key: "a/1", value: "", created: false, cause: "request", prevValue: "v3" }),
+    ]),
     /not what happened/,
   );
 });

@@ -51,7 +51,10 @@ export interface WatchRecord {
 export function checkWatch(watch: WatchRecord, model: DataModel): void {
   const fail = (finding: string, batch?: WatchedBatch): never => {
     const shown = { ...watch, batches: watch.batches.length };
-    throw new CheckFailure("watch", [finding, JSON.stringify(shown), ...(batch === undefined ? [] : [JSON.stringify(batch)])].join("\n  "));
+    throw new CheckFailure(
+      "watch",
+      [finding, JSON.stringify(shown), ...(batch === undefined ? [] : [JSON.stringify(batch)])].join("\n  "),
+    );
   };
   if (watch.fromRevision === 0) {
     if (watch.batches.length > 0) fail("batches before the registration was known");
@@ -89,7 +92,8 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
       toldOfNext = 0;
       continue;
     }
-    if (toldOfNext > 0 && (batch.kind === "progress" || batch.revision !== next)) fail(`revision ${next} is not complete yet`, batch);
+    if (toldOfNext > 0 && (batch.kind === "progress" || batch.revision !== next))
+      fail(`revision ${next} is not complete yet`, batch);
     if (batch.kind === "progress") {
       expectNothingBefore(batch.revision + 1, batch);
       continue;

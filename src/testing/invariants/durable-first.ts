@@ -21,7 +21,10 @@ export class DurableFirst implements Invariant {
         );
       }
       if (durableVote.term < message.term)
-        throw new CheckFailure("durable first", `${member.name} acknowledges in term ${message.term}; on disk is term ${durableVote.term}`);
+        throw new CheckFailure(
+          "durable first",
+          `${member.name} acknowledges in term ${message.term}; on disk is term ${durableVote.term}`,
+        );
     }
     if (message.kind === "RequestVoteReply" && message.granted && !message.preVote) {
       if (durableVote.term < message.term || (durableVote.term === message.term && durableVote.votedFor !== message.to)) {

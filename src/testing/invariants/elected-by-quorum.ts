@@ -14,7 +14,8 @@ export class ElectedByQuorum implements Invariant {
   onSend(member: MemberView, message: Message): void {
     // A candidate's request also carries its own vote.
     if (message.kind === "RequestVote" && !message.preVote) this.#note(message.term, member.id, member.id);
-    if (message.kind === "RequestVoteReply" && !message.preVote && message.granted) this.#note(message.term, message.to, member.id);
+    if (message.kind === "RequestVoteReply" && !message.preVote && message.granted)
+      this.#note(message.term, message.to, member.id);
   }
 
   onRole(member: MemberView, raft: RaftView): void {

@@ -10,7 +10,10 @@ const member = {} as MemberView;
  * Shows the invariant one machine in each of these states: its lease clock, its revision, and the
  * revision up to which history is compacted.
  */
-function tell(kept: HistoryKept, ...states: readonly (readonly [clockMs: number, revision: number, compactRevision: number])[]): void {
+function tell(
+  kept: HistoryKept,
+  ...states: readonly (readonly [clockMs: number, revision: number, compactRevision: number])[]
+): void {
   const machine = {} as { -readonly [K in keyof MachineView]: MachineView[K] };
   for (const [clockMs, revision, compactRevision] of states) {
     Object.assign(machine, { clockMs, revision, compactRevision });

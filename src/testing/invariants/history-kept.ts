@@ -61,6 +61,9 @@ export class HistoryKept implements Invariant {
     if (rules.isAsked(through + 1) || rules.wasDiskFull()) return;
     const isOld = clockMs - (this.#clocks[through + 1] ?? 0) >= rules.ms && through + 1 <= revision - rules.revisionsMin;
     if (!isOld)
-      throw new CheckFailure("history kept", `history through revision ${through} of ${revision} is gone, and nothing says that it may be`);
+      throw new CheckFailure(
+        "history kept",
+        `history through revision ${through} of ${revision} is gone, and nothing says that it may be`,
+      );
   }
 }

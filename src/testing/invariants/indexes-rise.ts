@@ -26,7 +26,10 @@ export class IndexesRise implements Invariant {
     }
     const told = this.#toldTerms.get(member.name) ?? 0;
     if (recovered.log.vote.term < told)
-      throw new CheckFailure("term monotonic", `${member.name} comes back in term ${recovered.log.vote.term} after it promised in ${told}`);
+      throw new CheckFailure(
+        "term monotonic",
+        `${member.name} comes back in term ${recovered.log.vote.term} after it promised in ${told}`,
+      );
   }
 
   onRole(member: MemberView, raft: RaftView, before: { readonly term: number } | undefined): void {

@@ -36,7 +36,10 @@ export class OneFounding implements Invariant {
       const [theirs] = this.#active.values();
       if (theirs === undefined) throw new CheckFailure("one founding", `${member.name} has joined, and nobody is active`);
       if (joinedIndex > this.#commitIndex)
-        throw new CheckFailure("one founding", `${member.name} has joined by entry ${joinedIndex}, committed is ${this.#commitIndex}`);
+        throw new CheckFailure(
+          "one founding",
+          `${member.name} has joined by entry ${joinedIndex}, committed is ${this.#commitIndex}`,
+        );
       if (!theirs.startsWith(clusterId))
         throw new CheckFailure("one founding", `${member.name} has joined ${clusterId}, others are of ${theirs}`);
       this.#active.set(member.id, theirs);
@@ -54,7 +57,10 @@ export class OneFounding implements Invariant {
     if (phase !== "active" || this.#active.get(member.id) === name) return;
     const missing = members.filter(({ id }) => !holders.has(id));
     if (missing.length > 0)
-      throw new CheckFailure("one founding", `${member.name} is active, and the founding was never on the disk of ${missing[0]?.name}`);
+      throw new CheckFailure(
+        "one founding",
+        `${member.name} is active, and the founding was never on the disk of ${missing[0]?.name}`,
+      );
     for (const [other, theirs] of this.#active) {
       if (other !== member.id && theirs !== name)
         throw new CheckFailure("one founding", `${member.name} is active by ${name}, and ${other} by ${theirs}`);
@@ -72,7 +78,8 @@ export class OneFounding implements Invariant {
   }
 
   onSend(member: MemberView, message: Message): void {
-    if (!this.#active.has(member.id)) throw new CheckFailure("one founding", `${member.name} says ${message.kind} and is not active`);
+    if (!this.#active.has(member.id))
+      throw new CheckFailure("one founding", `${member.name} says ${message.kind} and is not active`);
   }
 
   onRole(member: MemberView, raft: RaftView): void {
@@ -81,7 +88,10 @@ export class OneFounding implements Invariant {
     const begins = this.#begins.get(member.id);
     const disks = disksOf(raft.configuration);
     if (begins?.index === raft.lastIndex && begins.disks !== disks)
-      throw new CheckFailure("one founding", `the log of ${member.name} begins with ${disks}, and its founding with ${begins.disks}`);
+      throw new CheckFailure(
+        "one founding",
+        `the log of ${member.name} begins with ${disks}, and its founding with ${begins.disks}`,
+      );
     if (raft.role !== "leader") return;
     this.#led ??= founding;
     if (this.#led !== founding)

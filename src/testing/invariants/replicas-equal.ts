@@ -37,7 +37,10 @@ export class ReplicasEqual implements Invariant {
     const other = this.#hashes.get(machine.appliedIndex);
     if (other === undefined) this.#hashes.set(machine.appliedIndex, { hash, member: member.name });
     else if (other.hash !== hash) {
-      throw new CheckFailure("replicas equal", `${member.name} and ${other.member} have different states at index ${machine.appliedIndex}`);
+      throw new CheckFailure(
+        "replicas equal",
+        `${member.name} and ${other.member} have different states at index ${machine.appliedIndex}`,
+      );
     }
   }
 
@@ -74,7 +77,9 @@ function eventOf(table: MachineView["table"], at: number): DataEvent {
   const ref = table.event(at);
   const key = text(table.key(ref));
   const cause = table.deletionCause(ref);
-  return cause === undefined ? { kind: "put", key, value: text(table.value(ref)), cause } : { kind: "delete", key, value: "", cause };
+  return cause === undefined
+    ? { kind: "put", key, value: text(table.value(ref)), cause }
+    : { kind: "delete", key, value: "", cause };
 }
 
 /** TextDecoder accepts no view of shared memory. */

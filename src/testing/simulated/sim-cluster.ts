@@ -5,7 +5,12 @@
  */
 import type { Engine, EngineState } from "../../client/engine.ts";
 import { openLocalEngine } from "../../client/opening/local-engine.ts";
-import { resolveOptions, type EngineOptions, type EngineSettings, type ResolvedOptions } from "../../client/options/engine-options.ts";
+import {
+  resolveOptions,
+  type EngineOptions,
+  type EngineSettings,
+  type ResolvedOptions,
+} from "../../client/options/engine-options.ts";
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
@@ -290,7 +295,8 @@ export class SimCluster<E extends SimFront = Engine> {
         told.onRecovered(storage.recovered);
         return new ObservedStorage(storage, told);
       },
-      createTransport: (hello, events) => Promise.resolve(this.network.open({ process, address: addressOf(node.name), hello, events })),
+      createTransport: (hello, events) =>
+        Promise.resolve(this.network.open({ process, address: addressOf(node.name), hello, events })),
       ...(this.#kind.openStateMachine === undefined ? {} : { openStateMachine: this.#kind.openStateMachine }),
       observe: (look) => {
         if (node.process === process) node.look = look;
@@ -334,7 +340,12 @@ export class SimCluster<E extends SimFront = Engine> {
     const port = await openInlineNode(this.#environment(node, process), { ...nodeOptions, ...this.#options.node, priority });
     const delays = this.random.split(`boundary ${node.name} ${node.boot}`);
     const ids = this.random.split(`application ${node.name} ${node.boot}`);
-    return this.#kind.open(delayPort(port, process, delays), process.applicationClock, { ...settings, ...this.#options.settings }, ids);
+    return this.#kind.open(
+      delayPort(port, process, delays),
+      process.applicationClock,
+      { ...settings, ...this.#options.settings },
+      ids,
+    );
   }
 }
 

@@ -136,7 +136,8 @@ export class SimFileSystem implements FileSystem {
     for (const path of this.#entries.keys()) {
       if (path.startsWith(prefix) && !path.includes("/", prefix.length)) names.push(path.slice(prefix.length));
     }
-    for (const path of this.#directories) if (parentOf(path) === directory && path !== directory) names.push(path.slice(prefix.length));
+    for (const path of this.#directories)
+      if (parentOf(path) === directory && path !== directory) names.push(path.slice(prefix.length));
     return names.sort();
   }
 
@@ -176,7 +177,8 @@ export class SimFileSystem implements FileSystem {
       this.#entries.delete(inside);
       this.#unsyncedOperations.push({ kind: "remove", path: inside });
     }
-    for (const inside of [...this.#directories]) if (inside === path || inside.startsWith(prefix)) this.#directories.delete(inside);
+    for (const inside of [...this.#directories])
+      if (inside === path || inside.startsWith(prefix)) this.#directories.delete(inside);
   }
 
   syncDirectory(path: string): void {
@@ -236,7 +238,8 @@ export class SimFileSystem implements FileSystem {
       unsynced = this.#losePower(path, inode, unsynced, choices);
     }
     this.#entries = new Map(this.#durableEntries);
-    for (const path of this.#entries.keys()) for (let at = parentOf(path); at !== ""; at = parentOf(at)) this.#directories.add(at);
+    for (const path of this.#entries.keys())
+      for (let at = parentOf(path); at !== ""; at = parentOf(at)) this.#directories.add(at);
     this.#faults = [];
     this.#operationsLeft = Infinity;
     this.#off = false;
@@ -468,7 +471,8 @@ export class SimFileSystem implements FileSystem {
         inode.pending.clear();
         // If only lost sectors reach a length, the file on the disk is shorter.
         let bytes = inode.bytes;
-        if (inode.phantom.size > 0) bytes = Math.min(bytes, Math.max(inode.durableBytes, inode.durable.length * SIM_SECTOR_BYTES));
+        if (inode.phantom.size > 0)
+          bytes = Math.min(bytes, Math.max(inode.durableBytes, inode.durable.length * SIM_SECTOR_BYTES));
         inode.durableBytes = Math.max(inode.durableBytes, bytes);
       },
       close: () => {

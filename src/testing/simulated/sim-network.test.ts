@@ -33,7 +33,13 @@ const world = (seed = 1): { readonly scheduler: SimScheduler; readonly network: 
   let boots = 0;
   const open = (name: string): End => {
     const process = new SimProcess(new SimMachine({ name, scheduler }));
-    const end: { -readonly [P in keyof End]: End[P] } = { name, process, told: [], refuses: undefined, transport: undefined as never };
+    const end: { -readonly [P in keyof End]: End[P] } = {
+      name,
+      process,
+      told: [],
+      refuses: undefined,
+      transport: undefined as never,
+    };
     const bootId = ++boots;
     end.transport = network.open({
       process,

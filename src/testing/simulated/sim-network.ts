@@ -264,7 +264,10 @@ export class SimEndpoint implements Transport {
     const link = this.#links.get(to);
     const copy = concatenate(frame);
     const refused =
-      !this.isOpen || link === undefined || link.state !== "up" || link.pendingBytes[lane] + copy.byteLength > PENDING_BYTES_MAX[lane];
+      !this.isOpen ||
+      link === undefined ||
+      link.state !== "up" ||
+      link.pendingBytes[lane] + copy.byteLength > PENDING_BYTES_MAX[lane];
     if (refused) {
       if (written !== undefined) this.#later(0, written);
       return false;

@@ -31,7 +31,12 @@ export class SimMachine {
   #suspendedAt: number | undefined;
   readonly #originMs: number;
 
-  constructor(options: { readonly name: string; readonly scheduler: SimScheduler; readonly rate?: number; readonly originMs?: number }) {
+  constructor(options: {
+    readonly name: string;
+    readonly scheduler: SimScheduler;
+    readonly rate?: number;
+    readonly originMs?: number;
+  }) {
     this.name = options.name;
     this.scheduler = options.scheduler;
     this.rate = options.rate ?? 1;

@@ -13,7 +13,9 @@ test("events run in the order of their times, and events of the same time in the
   const ran: { readonly time: number; readonly asked: number }[] = [];
   for (const [asked, time] of times.entries()) scheduler.at(time, () => ran.push({ time: scheduler.now, asked }));
   await scheduler.run(never);
-  const sorted = [...times.entries()].map(([asked, time]) => ({ time, asked })).sort((a, b) => a.time - b.time || a.asked - b.asked);
+  const sorted = [...times.entries()]
+    .map(([asked, time]) => ({ time, asked }))
+    .sort((a, b) => a.time - b.time || a.asked - b.asked);
   assert.deepEqual(ran, sorted);
 });
 

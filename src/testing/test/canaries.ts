@@ -44,7 +44,8 @@ const raft = (file: string, find: string, replace: string): Edit => ({ file: `co
 const kv = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/${file}`, find, replace });
 
 /** The source text for the voters that the last change has removed from the cluster. */
-const REMOVED = "(state.configurations.previous?.outgoing ?? []).filter((id) => !state.configuration.members.some((m) => m.id === id))";
+const REMOVED =
+  "(state.configurations.previous?.outgoing ?? []).filter((id) => !state.configuration.members.some((m) => m.id === id))";
 
 /** Makes a candidate ask and count more members than the voters. `ids` is source text. */
 const countedInElections = (ids: string): readonly Edit[] => [
@@ -75,7 +76,11 @@ export const CANARIES: readonly Canary[] = [
         ": term === state.term && (state.votedFor === from || (state.votedFor === undefined && state.leader === undefined));",
         ": term === state.term;",
       ),
-      raft("state.ts", `assert(term > this.term || this.votedFor === undefined || votedFor === this.votedFor, "one vote a term");`, ""),
+      raft(
+        "state.ts",
+        `assert(term > this.term || this.votedFor === undefined || votedFor === this.votedFor, "one vote a term");`,
+        "",
+      ),
     ],
     profile: ELECTIONS,
     seedsMax: 40,
@@ -89,7 +94,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a leader commits an entry of an earlier term by counting",
     edits: [
-      raft("commit.ts", "if (agreed > state.commitIndex && state.log.termAt(agreed) === state.term)", "if (agreed > state.commitIndex)"),
+      raft(
+        "commit.ts",
+        "if (agreed > state.commitIndex && state.log.termAt(agreed) === state.term)",
+        "if (agreed > state.commitIndex)",
+      ),
     ],
     profile: DISKS,
     seedsMax: 40,
@@ -142,7 +151,13 @@ export const CANARIES: readonly Canary[] = [
     name: "a second disk is lost while the first is being replaced, because the new member is ready before it votes",
     edits: [{ file: "node/state-reports.ts", find: "raft === undefined || this.#replaces", replace: "raft === undefined" }],
     // A disk is lost as soon as all members say that they are ready.
-    profile: { ...LOST_DISKS, faultEveryMs: 10, faultMsMax: 50, network: { ...LOST_DISKS.network!, delayMaxMs: 20 }, faults: { wipe: 1 } },
+    profile: {
+      ...LOST_DISKS,
+      faultEveryMs: 10,
+      faultMsMax: 50,
+      network: { ...LOST_DISKS.network!, delayMaxMs: 20 },
+      faults: { wipe: 1 },
+    },
     seedsMax: 20,
   },
   {
@@ -221,13 +236,23 @@ export const CANARIES: readonly Canary[] = [
         replace: "const configuration = raft.configuration;",
       },
     ],
-    profile: { ...MEMBERSHIP, membershipEveryMs: 50, snapshotLogBytesMin: 1 << 10, segmentBytes: 4 << 10, faults: { slowDisk: 1 } },
+    profile: {
+      ...MEMBERSHIP,
+      membershipEveryMs: 50,
+      snapshotLogBytesMin: 1 << 10,
+      segmentBytes: 4 << 10,
+      faults: { slowDisk: 1 },
+    },
     seedsMax: 20,
   },
   {
     name: "a store takes a part of a batch for the whole batch",
     edits: [
-      { file: "storage/records/store-format.ts", find: "PART_BYTES_MAX: number = 256 * 1024;", replace: "PART_BYTES_MAX: number = 200;" },
+      {
+        file: "storage/records/store-format.ts",
+        find: "PART_BYTES_MAX: number = 256 * 1024;",
+        replace: "PART_BYTES_MAX: number = 200;",
+      },
       {
         file: "node/stored/store-writer.ts",
         find: "await store.write(batch.parts.take(), { last: whole });",
@@ -272,7 +297,7 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "node/stored/store-writer.ts",
-        find: "kv.table.seekEvent(compactRevision + 1), before.revision);",
+        find: "kv.table.seekEvent(compactRevision + 1),\n          before.revision,\n        );",
         replace: "kv.table.seekEvent(revision + 1), before.revision);",
       },
     ],
@@ -322,7 +347,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a follower acknowledges across a gap",
     edits: [
-      raft("follower.ts", "    refuse(state, message);\n    return;", "    accept(state, to, prevLogIndex + entries.length);\n    return;"),
+      raft(
+        "follower.ts",
+        "    refuse(state, message);\n    return;",
+        "    accept(state, to, prevLogIndex + entries.length);\n    return;",
+      ),
     ],
     profile: LOSSY,
     seedsMax: 10,
@@ -377,7 +406,9 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a follower that hears from its leader votes for another candidate",
-    edits: [raft("election.ts", '  return state.role === "leader" || state.now < state.election.stickyUntil;', "  return false;")],
+    edits: [
+      raft("election.ts", '  return state.role === "leader" || state.now < state.election.stickyUntil;', "  return false;"),
+    ],
     profile: FORGETFUL,
     seedsMax: 20,
   },
@@ -415,7 +446,11 @@ export const CANARIES: readonly Canary[] = [
         find: "    const now = this.#environment.clock.now();\n    this.#turnNow = now;",
         replace: "    this.#turnNow = now;",
       },
-      { file: "node/node.ts", find: "raft?.advance(now, this.#environment.clock.wallNow());", replace: "raft?.advance(now, wallNow);" },
+      {
+        file: "node/node.ts",
+        find: "raft?.advance(now, this.#environment.clock.wallNow());",
+        replace: "raft?.advance(now, wallNow);",
+      },
     ],
     profile: {
       ...STRANDED,
@@ -429,7 +464,7 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "node/members/identity.ts",
-        find: "memberId: randomId(random), incarnation: randomId(random)",
+        find: "memberId: randomId(random),\n    incarnation: randomId(random)",
         replace: "memberId: listDigest({ [name]: name }, undefined), incarnation: listDigest({ [name]: name }, undefined)",
       },
       {
@@ -519,7 +554,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a part of a revision is not sent to a watch",
     edits: [
-      kv("watches/cohort.ts", "this.#outlet.tell(member, {", "if (!more || member.from <= this.#underWayFrom) this.#outlet.tell(member, {"),
+      kv(
+        "watches/cohort.ts",
+        "this.#outlet.tell(member, {",
+        "if (!more || member.from <= this.#underWayFrom) this.#outlet.tell(member, {",
+      ),
     ],
     profile: PARTS,
     seedsMax: 5,
@@ -527,7 +566,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a watch that lags does not hear that history was compacted",
     edits: [
-      kv("watches/hub.ts", "if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;", ""),
+      kv(
+        "watches/hub.ts",
+        "if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;",
+        "",
+      ),
       kv("watches/hub.ts", "if (cohort.members.size === 0 || cohort.frontier > freedRevision) return;", "return;"),
     ],
     profile: WATCHES,
@@ -543,7 +586,11 @@ export const CANARIES: readonly Canary[] = [
          else watcher.next = Math.max(machine.compactRevision + 1, watcher.next - 20);`,
       ),
       // Without this change, the feed would hide the bug.
-      { file: "client/watches/feed.ts", find: 'if (what === "events" && entry.revision <= told) {', replace: "if (entry.revision < 0) {" },
+      {
+        file: "client/watches/feed.ts",
+        find: 'if (what === "events" && entry.revision <= told) {',
+        replace: "if (entry.revision < 0) {",
+      },
     ],
     profile: WATCHES,
     seedsMax: 10,
@@ -572,7 +619,9 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "no time passes for leases from the last write of a member to its next start",
-    edits: [{ file: "core/raft/state.ts", find: "if (reading !== undefined) this.leaseClock.onHeard(reading, now);", replace: "" }],
+    edits: [
+      { file: "core/raft/state.ts", find: "if (reading !== undefined) this.leaseClock.onHeard(reading, now);", replace: "" },
+    ],
     profile: RESTARTS,
     seedsMax: 5,
   },
@@ -608,7 +657,13 @@ export const CANARIES: readonly Canary[] = [
   },
   {
     name: "a member expires leases by its own reading of the lease clock, and so does a leader that was deposed",
-    edits: [{ file: "node/consensus/applier.ts", find: "clockMs: entry.clockMs,", replace: "clockMs: this.#options.raft.leaseClock()," }],
+    edits: [
+      {
+        file: "node/consensus/applier.ts",
+        find: "clockMs: entry.clockMs,",
+        replace: "clockMs: this.#options.raft.leaseClock(),",
+      },
+    ],
     profile: HOLDERS,
     seedsMax: 10,
   },

@@ -44,7 +44,10 @@ export async function buildSimulator<S = Simulate>(
  * Builds a source file with these edits and everything that it imports. The result is one file that
  * can be imported or run. `close` removes it.
  */
-export async function buildEdited(edits: readonly Edit[], source: string): Promise<{ readonly file: string; close(): Promise<void> }> {
+export async function buildEdited(
+  edits: readonly Edit[],
+  source: string,
+): Promise<{ readonly file: string; close(): Promise<void> }> {
   const directory = await mkdtemp(path.join(tmpdir(), "d-engine-canary-"));
   const close = (): Promise<void> => rm(directory, { recursive: true, force: true });
   try {

@@ -229,7 +229,14 @@ class FoundingSimulation {
       case "reset":
         return cluster.network.reset(node.name, other.name);
       case "lossy":
-        cluster.network.setFaults({ ...HEALTHY_LINK, lossRate: 0.1, duplicateRate: 0.2, reorderRate: 0.3, reorderMs: 60, delayMaxMs: 5 });
+        cluster.network.setFaults({
+          ...HEALTHY_LINK,
+          lossRate: 0.1,
+          duplicateRate: 0.2,
+          reorderRate: 0.3,
+          reorderMs: 60,
+          delayMaxMs: 5,
+        });
         return this.#later(500, () => cluster.network.setFaults(HEALTHY_LINK));
     }
   }
@@ -283,7 +290,9 @@ class FoundingSimulation {
     return this.#identities().some(
       ({ phase, founding }) =>
         phase === "active" &&
-        founding!.configuration.members.some(({ name, incarnation }) => name === node.name && incarnation !== identity?.incarnation),
+        founding!.configuration.members.some(
+          ({ name, incarnation }) => name === node.name && incarnation !== identity?.incarnation,
+        ),
     );
   }
 
@@ -304,7 +313,8 @@ class FoundingSimulation {
       if (state?.kind === "failed" && state.error.code !== "INCOMPATIBLE") throw state.error;
       if (state?.kind === "failed" && this.#isOver && !this.#isRefused(node))
         throw new CheckFailure("founding", `${node.name}: ${state.error.message}`);
-      if (state?.kind === "ready" && this.#isRefused(node)) throw new CheckFailure("founding", `${node.name} lost its disk and serves`);
+      if (state?.kind === "ready" && this.#isRefused(node))
+        throw new CheckFailure("founding", `${node.name} lost its disk and serves`);
       const error = node.openingError;
       const isUnfinished = EngineError.is(error, "CORRUPT") && error.message.includes("a restore that was not finished");
       if (error !== undefined && !isUnfinished) throw error;
@@ -338,10 +348,14 @@ class FoundingSimulation {
   async #checkRestored(node: SimNode, { backup, model }: Restored): Promise<void> {
     const { revision } = backup.description;
     const { kvs } = await this.#settled(`${node.name} is read from`, node.engine!.range({ all: true }, { revision }));
-    const found = kvs.map((kv) => [Buffer.from(kv.key).toString(), kv.text(), kv.createRevision, kv.modRevision, kv.version].join(" "));
+    const found = kvs.map((kv) =>
+      [Buffer.from(kv.key).toString(), kv.text(), kv.createRevision, kv.modRevision, kv.version].join(" "),
+    );
     const wanted = model
       .range("", revision)
-      .map(({ key, value, createRevision, modRevision, version }) => [key, value, createRevision, modRevision, version].join(" "));
+      .map(({ key, value, createRevision, modRevision, version }) =>
+        [key, value, createRevision, modRevision, version].join(" "),
+      );
     if (found.join("\n") !== wanted.join("\n"))
       throw new CheckFailure(
         "restored",

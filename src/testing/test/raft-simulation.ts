@@ -220,7 +220,8 @@ class RaftSimulation {
   #check(lists: readonly (readonly string[])[]): void {
     const [list = []] = lists;
     for (const other of lists) {
-      if (JSON.stringify(other) !== JSON.stringify(list)) throw new CheckFailure("replicas equal", "two members hold different lists");
+      if (JSON.stringify(other) !== JSON.stringify(list))
+        throw new CheckFailure("replicas equal", "two members hold different lists");
     }
     const places = new Map(list.map((text, at) => [text, at + 1]));
     if (places.size !== list.length) throw new CheckFailure("exactly once", "a command was applied twice");
@@ -228,7 +229,8 @@ class RaftSimulation {
     for (const text of list) if (!proposals.has(text)) throw new CheckFailure("exactly once", `nobody proposed ${text}`);
     for (const { text, outcome, count } of this.#proposals) {
       const place = places.get(text);
-      if (outcome === "refused" && place !== undefined) throw new CheckFailure("exactly once", `${text} was refused, and is there`);
+      if (outcome === "refused" && place !== undefined)
+        throw new CheckFailure("exactly once", `${text} was refused, and is there`);
       if (outcome === "answered" && place !== count)
         throw new CheckFailure("exactly once", `${text} was answered ${count}, and is ${place}`);
     }
@@ -256,7 +258,10 @@ class RaftSimulation {
     for (const event of events) {
       for (; at < told.length && (told[at]?.ended ?? Infinity) < event.called; at++) place = Math.max(place, told[at]?.high ?? 0);
       if (event.low < place)
-        throw new CheckFailure("linearizability", `a call has place ${event.low}, but place ${place} was answered before it began`);
+        throw new CheckFailure(
+          "linearizability",
+          `a call has place ${event.low}, but place ${place} was answered before it began`,
+        );
     }
     for (const { ended, count } of this.#readings) {
       const last = order[count - 1];

@@ -81,7 +81,8 @@ class Front implements SimFront {
       post: (messages) => port.post(messages),
       onMessages: (receive) =>
         port.onMessages((messages) => {
-          for (const message of messages) if (isOwn(message) && message.kind === "written") waiting.get(message.call)?.(message.results);
+          for (const message of messages)
+            if (isOwn(message) && message.kind === "written") waiting.get(message.call)?.(message.results);
           receive(messages.filter((message) => !isOwn(message)));
         }),
       onGone: (gone) => port.onGone(gone),
@@ -197,7 +198,8 @@ class RemoteClient {
           // This is a late answer. It may be a refusal, because the client has acknowledged the
           // first answer. Otherwise it must be the same as the first answer.
           this.#told.repeated++;
-          if (came[4] === 0 && !came.equals(answer)) this.#fail(new CheckFailure("exactly once", `two answers to number ${sequence}`));
+          if (came[4] === 0 && !came.equals(answer))
+            this.#fail(new CheckFailure("exactly once", `two answers to number ${sequence}`));
           return;
         }
         const reader = new ResultReader(results);
@@ -293,7 +295,9 @@ class SessionSimulation {
     this.#nemesis.begin();
     await scheduler.advance(this.#plan.faultsMs);
     this.#nemesis.end();
-    await this.#until("all members are ready", () => nodes.every((node) => this.#isLost(node) || node.engine?.state.kind === "ready"));
+    await this.#until("all members are ready", () =>
+      nodes.every((node) => this.#isLost(node) || node.engine?.state.kind === "ready"),
+    );
     await scheduler.advance(1_000);
     for (const client of clients) client.isStopped = true;
     await this.#until("every number is answered", () => clients.every((client) => client.isIdle));

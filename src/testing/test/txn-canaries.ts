@@ -48,7 +48,11 @@ export const TXN_CANARIES: readonly Canary[] = [
   {
     name: "after a crash, a store has only a part of a transaction",
     edits: [
-      { file: "storage/records/store-format.ts", find: "PART_BYTES_MAX: number = 256 * 1024;", replace: "PART_BYTES_MAX: number = 100;" },
+      {
+        file: "storage/records/store-format.ts",
+        find: "PART_BYTES_MAX: number = 256 * 1024;",
+        replace: "PART_BYTES_MAX: number = 100;",
+      },
       {
         file: "node/stored/store-writer.ts",
         find: "await store.write(batch.parts.take(), { last: whole });",
@@ -193,7 +197,14 @@ export const TXN_CANARIES: readonly Canary[] = [
     ],
     profile: {
       ...STALE,
-      transactions: { ...STALE.transactions!, pastShare: 0.9, eventualShare: 0, leaseShare: 0, transferShare: 0.05, txnShare: 0.15 },
+      transactions: {
+        ...STALE.transactions!,
+        pastShare: 0.9,
+        eventualShare: 0,
+        leaseShare: 0,
+        transferShare: 0.05,
+        txnShare: 0.15,
+      },
     },
     seedsMax: 20,
   },

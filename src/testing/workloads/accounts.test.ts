@@ -5,7 +5,12 @@ import { CheckFailure, DataModel, type DataEvent } from "../checkers/history.ts"
 import type { WatchedBatch, WatchRecord } from "../checkers/watch-checker.ts";
 
 let puts = 0;
-const put = (key: string, amount: number): DataEvent => ({ kind: "put", key, value: balance(amount, String(++puts)), cause: undefined });
+const put = (key: string, amount: number): DataEvent => ({
+  kind: "put",
+  key,
+  value: balance(amount, String(++puts)),
+  cause: undefined,
+});
 
 function history(...changes: readonly (readonly DataEvent[])[]): DataModel {
   const model = new DataModel();
@@ -32,7 +37,11 @@ test("a counter must grow by one", () => {
 });
 
 test("a watch that gets only half of a transfer is rejected", () => {
-  const event = (key: string, value: string, prevValue: string | undefined): (WatchedBatch & { kind: "events" })["events"][number] => ({
+  const event = (
+    key: string,
+    value: string,
+    prevValue: string | undefined,
+  ): (WatchedBatch & { kind: "events" })["events"][number] => ({
     kind: "put",
     key,
     value,

@@ -128,7 +128,9 @@ export class TxnDraw {
     if (random.chance(0.4)) return {};
     return {
       ...(random.chance(0.4) ? { limit: random.below(4) } : {}),
-      ...(random.chance(0.4) ? { sortBy: random.pick(["key", "version", "createRevision", "modRevision", "value"] as const) } : {}),
+      ...(random.chance(0.4)
+        ? { sortBy: random.pick(["key", "version", "createRevision", "modRevision", "value"] as const) }
+        : {}),
       ...(random.chance(0.4) ? { order: random.pick(["ascending", "descending"] as const) } : {}),
       ...(random.chance(0.2) ? { keysOnly: true } : {}),
       ...(random.chance(0.2) ? { minModRevision: Math.max(0, this.pastRevision()) } : {}),

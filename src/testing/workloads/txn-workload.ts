@@ -107,7 +107,9 @@ export class TxnWorkload {
     return this.#read(caller);
   }
   #write(caller: Caller): Promise<void> {
-    const key = this.#random.chance(0.3) ? `${OLD_KEYS}${this.#random.below(6)}` : `${TXN_KEYS}${this.#random.below(this.#plan.keys)}`;
+    const key = this.#random.chance(0.3)
+      ? `${OLD_KEYS}${this.#random.below(6)}`
+      : `${TXN_KEYS}${this.#random.below(this.#plan.keys)}`;
     const { client, timeoutMs } = caller;
     if (this.#random.chance(0.7)) {
       const value = this.#workload.uniqueValue(caller.name);
@@ -134,7 +136,10 @@ export class TxnWorkload {
       const result = await client.update(
         key,
         (current) => {
-          const value = balance((current === undefined ? 0 : amountOf(current.text())) + 1, this.#workload.uniqueValue(caller.name));
+          const value = balance(
+            (current === undefined ? 0 : amountOf(current.text())) + 1,
+            this.#workload.uniqueValue(caller.name),
+          );
           body.tries.push({ value, modRevision: current?.modRevision ?? 0 });
           return value;
         },
@@ -198,7 +203,10 @@ export class TxnWorkload {
     const all: Op = { range: { prefix: ACCOUNTS } };
     if (source.value === undefined && target.value === undefined) {
       const success = names.map((put): Op => ({ put, value: value(OPENED_WITH) }));
-      await this.#txn(caller, { txn: { compare: [{ range: { prefix: ACCOUNTS }, exists: false }], success, failure: [all] }, puts });
+      await this.#txn(caller, {
+        txn: { compare: [{ range: { prefix: ACCOUNTS }, exists: false }], success, failure: [all] },
+        puts,
+      });
       return;
     }
     if (source.value === undefined) return;
@@ -214,7 +222,10 @@ export class TxnWorkload {
     const ops = random.shuffle([given, taken]);
     const success = random.chance(0.3) ? ops.map((op): Op => ({ txn: { success: [op] } })) : ops;
     const compare = [source, target].map(({ key, modRevision }) => ({ key, modRevision }));
-    await this.#txn(caller, { txn: { compare, success: random.chance(0.5) ? [...success, all] : success, failure: [all] }, puts });
+    await this.#txn(caller, {
+      txn: { compare, success: random.chance(0.5) ? [...success, all] : success, failure: [all] },
+      puts,
+    });
   }
 
   #txn(caller: Caller, { txn, puts }: { readonly txn: Txn; readonly puts: readonly string[] }): Promise<void> {
@@ -232,7 +243,8 @@ export class TxnWorkload {
     const { client, timeoutMs, node } = caller;
     const { pastShare, eventualShare, leaseShare } = this.#plan;
     const draw = random.fraction();
-    const consistency: Consistency = draw < eventualShare ? "eventual" : draw < eventualShare + leaseShare ? "lease" : "linearizable";
+    const consistency: Consistency =
+      draw < eventualShare ? "eventual" : draw < eventualShare + leaseShare ? "lease" : "linearizable";
     const at = random.chance(pastShare) ? Math.max(1, this.#draw.pastRevision()) : undefined;
     const minRevision = at === undefined && random.chance(0.2) ? Math.max(0, this.#draw.pastRevision()) : undefined;
     const stalenessMsMax = consistency === "eventual" && random.chance(0.7) ? random.pick([0, 20, 200, 1_000]) : undefined;
@@ -258,7 +270,8 @@ export class TxnWorkload {
       const body: OperationBody & { readonly kind: "get" } = { kind: "get", keys, ...(at === undefined ? {} : { at }) };
       return caller.record(body, operation, async () => {
         const [first] = keys;
-        const kvs = keys.length === 1 && first !== undefined ? [await client.get(first, options)] : await client.getMany(keys, options);
+        const kvs =
+          keys.length === 1 && first !== undefined ? [await client.get(first, options)] : await client.getMany(keys, options);
         body.values = keys.map((key, i) => readValue(key, kvs[i]));
         return undefined;
       });
@@ -295,7 +308,8 @@ export class TxnWorkload {
       const values = result.kvs.map((kv) => valueOf(kv, wish.keysOnly === true));
       body.found = { values, more, count };
       this.#checkSum(prefix, body.wish, values, revision);
-      if (at !== undefined && revision !== at) throw new CheckFailure("past", `a range as of ${at} says that it is as of ${revision}`);
+      if (at !== undefined && revision !== at)
+        throw new CheckFailure("past", `a range as of ${at} says that it is as of ${revision}`);
       return at === undefined ? revision : undefined;
     });
   }
@@ -317,7 +331,10 @@ export class TxnWorkload {
     if (!isWhole || !ACCOUNTS.startsWith(prefix)) return;
     const sum = sumOf(values);
     if (sum !== undefined && sum !== this.total)
-      throw new CheckFailure("accounts", `they hold ${sum} of ${this.total} as of revision ${revision}: ${JSON.stringify(values)}`);
+      throw new CheckFailure(
+        "accounts",
+        `they hold ${sum} of ${this.total} as of revision ${revision}: ${JSON.stringify(values)}`,
+      );
   }
 }
 

@@ -79,7 +79,8 @@ export class Workload {
 
   /** Starts clients and watches beside a node. They run as long as its process lives. */
   attach(node: WorkloadNode): void {
-    for (let count = 0; count < this.#options.clientsPerNode; count++) new WorkloadClient(this, node, `c${++this.#clients}`).start();
+    for (let count = 0; count < this.#options.clientsPerNode; count++)
+      new WorkloadClient(this, node, `c${++this.#clients}`).start();
     for (let count = 0; count < this.#options.watchesPerNode; count++) this.watch(node, this.#random, WATCHED);
   }
 
@@ -128,7 +129,8 @@ export class Workload {
         this.unexpected.push(error);
       } else if (!error.mayHaveApplied) {
         if (EngineError.is(error, "COMPACTED")) operation.told = { code: error.code, revision: error.details.compactRevision };
-        if (EngineError.is(error, "FUTURE_REVISION")) operation.told = { code: error.code, revision: error.details.currentRevision };
+        if (EngineError.is(error, "FUTURE_REVISION"))
+          operation.told = { code: error.code, revision: error.details.currentRevision };
         operation.outcome = "refused";
         operation.end = this.#scheduler.now;
         this.counts.refused++;
@@ -189,7 +191,8 @@ export class Workload {
       record.batches.push(watchedBatch(batch));
       // At this moment the node may have more events for this watch.
       if (slowMs > 0 && record.batches.length % 4 === 0) await watch.requestProgress();
-      if (slowMs > 0 && !this.#stopped) await new Promise<void>((resolve) => void process.applicationClock.setTimer(slowMs, resolve));
+      if (slowMs > 0 && !this.#stopped)
+        await new Promise<void>((resolve) => void process.applicationClock.setTimer(slowMs, resolve));
     }
     // Nobody closes these watches. So a watch that ends without an error was ended by its node.
     record.isLive = false;
@@ -323,21 +326,31 @@ class WorkloadClient {
     const { timeoutMs } = options;
     const draw = random.fraction();
     const consistency =
-      draw < options.leaseReadShare ? "lease" : draw < options.leaseReadShare + options.eventualReadShare ? "eventual" : "linearizable";
+      draw < options.leaseReadShare
+        ? "lease"
+        : draw < options.leaseReadShare + options.eventualReadShare
+          ? "eventual"
+          : "linearizable";
     const choice = random.fraction();
     if (choice < 0.15) {
       const prefix = random.pick([KEY_PREFIX, TTL_PREFIX, `${KEY_PREFIX}1`]);
       const limit = random.chance(0.5) ? 0 : 1 + random.below(3);
       const body: OperationBody & { readonly kind: "range" } = { kind: "range", prefix, limit };
       return this.#workload.record(this.#operation(body, consistency), async () => {
-        const result = await this.#client.range({ prefix }, limit === 0 ? { consistency, timeoutMs } : { consistency, timeoutMs, limit });
+        const result = await this.#client.range(
+          { prefix },
+          limit === 0 ? { consistency, timeoutMs } : { consistency, timeoutMs, limit },
+        );
         body.values = result.kvs.map((kv) => readValue(kv.key, kv));
         body.count = result.count;
         return result.revision;
       });
     }
     const wanted = choice < 0.3 ? 2 + random.below(3) : 1;
-    const keys = Array.from({ length: wanted }, () => (random.chance(0.1) ? TTL_PREFIX : KEY_PREFIX) + String(random.below(options.keys)));
+    const keys = Array.from(
+      { length: wanted },
+      () => (random.chance(0.1) ? TTL_PREFIX : KEY_PREFIX) + String(random.below(options.keys)),
+    );
     const body: OperationBody & { readonly kind: "get" } = { kind: "get", keys };
     return this.#workload.record(this.#operation(body, consistency), async () => {
       const [first] = keys;

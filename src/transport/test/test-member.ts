@@ -107,7 +107,9 @@ export class TestMember {
   }
 
   untilReport(pattern: RegExp | string): Promise<void> {
-    return this.until(() => this.reports.some((report) => (typeof pattern === "string" ? report === pattern : pattern.test(report))));
+    return this.until(() =>
+      this.reports.some((report) => (typeof pattern === "string" ? report === pattern : pattern.test(report))),
+    );
   }
 
   send(to: TestMember, lane: Lane, text: string): boolean {

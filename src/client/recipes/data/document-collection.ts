@@ -31,7 +31,8 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   constructor(client: Client, scope: Scope, name: string, options: CollectionOptions<In, Out>) {
     this.name = checkText(name, "name");
-    if (options === undefined || "~standard" in Object(options)) throw invalidArgument("options", "it must be an object such as { schema }");
+    if (options === undefined || "~standard" in Object(options))
+      throw invalidArgument("options", "it must be an object such as { schema }");
     checkOptions(options, KNOWN, "options");
     this.#client = client;
     this.#scope = scope;

@@ -85,7 +85,11 @@ export class FollowedRange {
     const late = `the view did not reach revision ${revision} within ${timeoutMs} ms`;
     const timedOut = (): EngineError => new EngineError("TIMEOUT", late, { timeoutMs, waitedFor: "quorum" });
     const wait = new Ending();
-    const undos = [wait.endWith(this.#ending), wait.endOnAbort(signal), wait.endAfter(this.#scope.host.clock, timeoutMs, timedOut)];
+    const undos = [
+      wait.endWith(this.#ending),
+      wait.endOnAbort(signal),
+      wait.endAfter(this.#scope.host.clock, timeoutMs, timedOut),
+    ];
     const reached = new Promise<void>((resolve) => {
       this.#waiters.set(resolve, revision);
       undos.push(() => void this.#waiters.delete(resolve));

@@ -71,7 +71,8 @@ export class ScheduleTurn {
     const first = nextTick(claimed);
     const now = await this.#sleepUntil(first);
     // A missed tick waits for the run before it. Only a tick that comes during a run overlaps it.
-    if (missed === "all" && first <= this.#startedAt && this.#isFull()) await this.#turn.ending.race(Promise.race(this.#turn.runs));
+    if (missed === "all" && first <= this.#startedAt && this.#isFull())
+      await this.#turn.ending.race(Promise.race(this.#turn.runs));
     if (this.#turn.isOver()) return;
     const ticks = missed === "all" ? [first] : this.#ticksIn({ after: claimed, until: now });
     const last = ticks.pop()!;

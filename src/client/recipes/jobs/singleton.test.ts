@@ -34,7 +34,8 @@ test("the pause after failures doubles up to a minute, and more replicas do not 
   sim.engines[0].singleton("fails", options, () => Promise.reject(new Error("again")));
   for (const engine of sim.engines) engine.singleton("returns", options, () => returned.push(sim.now));
   await sim.advance(135_000);
-  const gaps = (times: readonly number[]): number[] => times.slice(1, 5).map((time, at) => Math.round((time - times[at]!) / 1_000));
+  const gaps = (times: readonly number[]): number[] =>
+    times.slice(1, 5).map((time, at) => Math.round((time - times[at]!) / 1_000));
   assert.deepEqual(gaps(failed), [10, 20, 40, 60]);
   assert.deepEqual(gaps(returned), [10, 10, 10, 10]);
 });

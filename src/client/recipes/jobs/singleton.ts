@@ -9,7 +9,12 @@ import { Job, JOB_OPTIONS, RESTART_DELAY_MS } from "./job.ts";
 const KNOWN: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
 
 /** The interface Recipes describes it. */
-export function startSingleton(scope: Scope, name: string, options: SingletonOptions, work: (context: HeldContext) => unknown): Singleton {
+export function startSingleton(
+  scope: Scope,
+  name: string,
+  options: SingletonOptions,
+  work: (context: HeldContext) => unknown,
+): Singleton {
   checkOptions(options, KNOWN, "options");
   const { onReturn = "restart", restartDelayMs = RESTART_DELAY_MS } = options;
   checkChoice(onReturn, "onReturn", ["restart", "stop"]);

@@ -35,6 +35,11 @@ test("ticks depend neither on the machine's zone nor on when a replica starts", 
 
 test("what is no schedule, or never ticks, is refused", () => {
   const crons = ["", "* * *", "61 * * * *", "0 0 30 2 *", "2030-01-01T00:00:00"].map((cron) => ({ cron }));
-  const others = [{ everyMs: 1 }, { everyMs: 10, timeZone }, { everyMs: 10, cron: "@daily" }, { cron: "@daily", timeZone: "Mars" }];
+  const others = [
+    { everyMs: 1 },
+    { everyMs: 10, timeZone },
+    { everyMs: 10, cron: "@daily" },
+    { cron: "@daily", timeZone: "Mars" },
+  ];
   for (const options of [...crons, ...others]) assert.throws(() => ticksOf(options), code("INVALID_ARGUMENT"));
 });

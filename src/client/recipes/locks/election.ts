@@ -14,7 +14,14 @@ import { checkWords, toLockRequest } from "./lock-request.ts";
 import { acquire, LOCK_OPTIONS, patienceOf } from "./locks.ts";
 
 const KNOWN_CAMPAIGN: ReadonlySet<string> = new Set([...LOCK_OPTIONS, "value"]);
-const KNOWN_LEADER: ReadonlySet<string> = new Set(["signal", "timeoutMs", "consistency", "revision", "minRevision", "stalenessMsMax"]);
+const KNOWN_LEADER: ReadonlySet<string> = new Set([
+  "signal",
+  "timeoutMs",
+  "consistency",
+  "revision",
+  "minRevision",
+  "stalenessMsMax",
+]);
 
 export class NamedElection implements Election {
   readonly #scope: Scope;
@@ -82,7 +89,8 @@ export class NamedElection implements Election {
 
   #awaitChange(ending: Ending, holder: KeyValue | undefined, revision: Revision): Promise<void> {
     const name = this.#name;
-    const isChange = (event: WatchEvent): boolean => holder !== undefined || (event.kind === "put" && isCandidate(name, event.kv));
+    const isChange = (event: WatchEvent): boolean =>
+      holder !== undefined || (event.kind === "put" && isCandidate(name, event.kv));
     const watch = this.#scope.client.watch(holder?.key ?? { prefix: `${name}/` }, { fromRevision: revision + 1, progressMs: 0 });
     return ending.read(watch, (batch) => batch.kind === "events" && batch.events.some(isChange));
   }

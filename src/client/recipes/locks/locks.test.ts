@@ -12,7 +12,8 @@ test("a free lock costs one round trip, its release another, and a waiter needs 
   const sim = await Replicas.open(context);
   const leader = sim.engines.find((engine) => engine.isLeader())!;
   for (const from of sim.nodes)
-    for (const to of sim.nodes) sim.network.setLinkFaults(from.name, to.name, { ...HEALTHY_LINK, delayMinMs: 100, delayMaxMs: 100 });
+    for (const to of sim.nodes)
+      sim.network.setLinkFaults(from.name, to.name, { ...HEALTHY_LINK, delayMinMs: 100, delayMaxMs: 100 });
   const begunAt = sim.now;
   const trips = (): number => Math.round((sim.now - begunAt) / 200);
   const lock = await sim.wait(leader.lock("a"));
@@ -54,7 +55,9 @@ test("by default a waiter outlasts a crashed holder, and waits for a live one tt
   sim.crash(sim.node("n3"));
   await sim.wait(b.lock("a", { owner: "b" }));
   const begunAt = sim.now;
-  await assert.rejects(sim.wait(a.lock("a", { ttlMs: 2_000 })), { details: { timeoutMs: 7_000, waitedFor: "lock", holder: "b" } });
+  await assert.rejects(sim.wait(a.lock("a", { ttlMs: 2_000 })), {
+    details: { timeoutMs: 7_000, waitedFor: "lock", holder: "b" },
+  });
   assert.equal(Math.round((sim.now - begunAt) / 100), 70);
 });
 
@@ -76,7 +79,9 @@ test("redlock 288: a lock that is held and a cluster without a majority give dif
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   await sim.wait(a.lock("a", { owner: "a" }));
-  await assert.rejects(sim.wait(b.lock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "lock", holder: "a" } });
+  await assert.rejects(sim.wait(b.lock("a", { timeoutMs: 500 })), {
+    details: { timeoutMs: 500, waitedFor: "lock", holder: "a" },
+  });
   sim.isolate("n2");
   await assert.rejects(sim.wait(b.tryLock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "quorum" } });
 });
@@ -84,7 +89,9 @@ test("redlock 288: a lock that is held and a cluster without a majority give dif
 test("redlock 283 and 169: without a majority close() resolves in a second, and finished work stays finished", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
-  const held = await sim.wait(Promise.all([a.lease({ ttlMs: 10_000 }), a.lock("a"), a.election("e").campaign(), a.register("k", "")]));
+  const held = await sim.wait(
+    Promise.all([a.lease({ ttlMs: 10_000 }), a.lock("a"), a.election("e").campaign(), a.register("k", "")]),
+  );
   const result = a.withLock("w", () => {
     sim.isolate("n1");
     return "finished";
@@ -137,7 +144,10 @@ test("bull 1416: a holder that was paused or suspended knows it before any timer
 
 test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up to appLagMsMax", async () => {
   await using engine = await Engine.open({ dataDir: "memory:" });
-  const [kept, strict] = await Promise.all([engine.lock("a", { ttlMs: 2_000 }), engine.lock("b", { ttlMs: 2_000, appLagMsMax: 100 })]);
+  const [kept, strict] = await Promise.all([
+    engine.lock("a", { ttlMs: 2_000 }),
+    engine.lock("b", { ttlMs: 2_000, appLagMsMax: 100 }),
+  ]);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_200);
   assert.throws(strict.throwIfLost, code("LOST"));
   assert.ok((await kept.txn({})).succeeded);

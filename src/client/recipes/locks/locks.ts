@@ -23,7 +23,12 @@ export async function tryLock(scope: Scope, name: string, options: LockOptions =
   return holder === undefined ? undefined : new HeldLock(holder);
 }
 
-export async function withLock<T>(scope: Scope, name: string, options: LockOptions, work: (lock: Lock) => T): Promise<Awaited<T>> {
+export async function withLock<T>(
+  scope: Scope,
+  name: string,
+  options: LockOptions,
+  work: (lock: Lock) => T,
+): Promise<Awaited<T>> {
   const request = checked(name, options);
   checkCallback(work, "fn");
   let onSettled!: () => void;

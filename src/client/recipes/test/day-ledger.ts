@@ -2,7 +2,16 @@
 import type { SkippedTick } from "../../job.ts";
 import type { HeldContext } from "../../lock.ts";
 
-export type DayPromise = "signal" | "token" | "register" | "tick twice" | "tick untold" | "presence" | "view" | "progress" | "error";
+export type DayPromise =
+  | "signal"
+  | "token"
+  | "register"
+  | "tick twice"
+  | "tick untold"
+  | "presence"
+  | "view"
+  | "progress"
+  | "error";
 
 export interface DayHolder {
   readonly held: HeldContext;

@@ -38,10 +38,14 @@ export class DayReplica {
       this.#enter("singleton", held);
       while (!held.signal.aborted) await this.#work("singleton", held);
     });
-    engine.schedule("schedule", { ...job, cron: "*/5 * * * * *", onSkipped: (tick) => ledger.onSkipped(tick) }, ({ scheduledAt }) => {
-      ledger.onStarted(scheduledAt);
-      return this.#sleep(random.below(1.1 * DAY_TICK_MS));
-    });
+    engine.schedule(
+      "schedule",
+      { ...job, cron: "*/5 * * * * *", onSkipped: (tick) => ledger.onSkipped(tick) },
+      ({ scheduledAt }) => {
+        ledger.onStarted(scheduledAt);
+        return this.#sleep(random.below(1.1 * DAY_TICK_MS));
+      },
+    );
     this.#repeat(() => engine.register(`seen/replicas/${engine.name}`, owner));
     this.#repeat(async () => (this.view = await engine.view(DAY_VIEWED)));
     this.#repeat(() =>
@@ -69,7 +73,9 @@ export class DayReplica {
     const value = ledger.read(name, token) + 1;
     await this.#sleep(random.below(4_000));
     ledger.write(name, { token, value });
-    await txn({ success: [{ put: `seen/${name}/${value % 4}`, value: String(value) }, { delete: `seen/${name}/${(value + 1) % 4}` }] });
+    await txn({
+      success: [{ put: `seen/${name}/${value % 4}`, value: String(value) }, { delete: `seen/${name}/${(value + 1) % 4}` }],
+    });
   }
 
   /** Repeats the step until it resolves with something. */

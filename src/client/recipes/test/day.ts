@@ -110,7 +110,8 @@ class Day {
   async #pass(ms: number): Promise<void> {
     for (let left = ms; left > 0; left -= SAMPLE_MS) {
       for (const { view } of this.#replicas.values())
-        if (view !== undefined) this.#shown.set(view.revision, (this.#shown.get(view.revision) ?? new Set<string>()).add(textOf(view)));
+        if (view !== undefined)
+          this.#shown.set(view.revision, (this.#shown.get(view.revision) ?? new Set<string>()).add(textOf(view)));
       await this.#cluster.scheduler.advance(Math.min(left, SAMPLE_MS));
     }
   }

@@ -194,7 +194,16 @@ export class CommandBatch {
   #end: number = BATCH_PREFIX_BYTES;
   #commands = 0;
   /** This object is used again for each command, so that packing allocates little. */
-  readonly #shape: Shape = { op: 0, flags: 0, length: 0, keyBytes: 0, valueBytes: 0, expectedBytes: 0, ttlMs: 0, lease: undefined };
+  readonly #shape: Shape = {
+    op: 0,
+    flags: 0,
+    length: 0,
+    keyBytes: 0,
+    valueBytes: 0,
+    expectedBytes: 0,
+    ttlMs: 0,
+    lease: undefined,
+  };
 
   /**
    * `featureLevel` is that of the cluster. What is newer is not packed. Every cluster has the
@@ -362,7 +371,8 @@ export class CommandBatch {
     shape.lease = lease;
     const fault = checkCommand(shape, this.#featureLevel);
     if (fault !== undefined) throw new CommandError({ code: fault, max: limitOf(fault), lease: undefined });
-    if (length > this.#requestBytesMax) throw new CommandError({ code: "requestBytes", max: this.#requestBytesMax, lease: undefined });
+    if (length > this.#requestBytesMax)
+      throw new CommandError({ code: "requestBytes", max: this.#requestBytesMax, lease: undefined });
     this.#reserve(length);
     const buffer = this.#buffer;
     const view = this.#view;

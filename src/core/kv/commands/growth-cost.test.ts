@@ -18,7 +18,10 @@ const MIB = 1 << 20;
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
 function newMachine(): KvMachine {
-  return new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), history: { revisionsMax: 100_000, bytesMax: 64 * MIB } });
+  return new KvMachine({
+    table: createTable({ hashSeed: { low: 1, high: 2 } }),
+    history: { revisionsMax: 100_000, bytesMax: 64 * MIB },
+  });
 }
 
 /** Returns the refusals, undefined for each command that was applied, and the number of slices. */
@@ -27,7 +30,14 @@ function apply(
   { record, count }: { record: Uint8Array; count: number },
 ): { refusals: (string | undefined)[]; slices: number } {
   machine.begin(
-    { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands: record.subarray(BATCH_PREFIX_BYTES), count },
+    {
+      index: machine.appliedIndex + 1,
+      term: 1,
+      clockMs: 0,
+      featureLevel: 1,
+      commands: record.subarray(BATCH_PREFIX_BYTES),
+      count,
+    },
     true,
   );
   let slices = 1;
@@ -39,7 +49,16 @@ function apply(
 }
 
 function put(key: string, value: Uint8Array, ignoreValue = false): TxnCommandOp {
-  return { kind: "put", key: text(key), value, lease: undefined, ttlMs: undefined, ignoreValue, ignoreLease: false, prevKv: false };
+  return {
+    kind: "put",
+    key: text(key),
+    value,
+    lease: undefined,
+    ttlMs: undefined,
+    ignoreValue,
+    ignoreLease: false,
+    prevKv: false,
+  };
 }
 
 const txn = (parts: Partial<TxnCommand>): Uint8Array => packTxn({ compare: [], success: [], failure: [], ...parts });
@@ -60,7 +79,10 @@ test("a batch adds no more than the computed cost", () => {
       batch.txn(
         txn({
           failure: [],
-          success: [put("large", text(""), true), { kind: "txn", txn: { compare: [], success: [put("b", text("1"))], failure: [] } }],
+          success: [
+            put("large", text(""), true),
+            { kind: "txn", txn: { compare: [], success: [put("b", text("1"))], failure: [] } },
+          ],
         }),
       ),
     ),
@@ -77,7 +99,9 @@ test("a batch adds no more than the computed cost", () => {
 
 test("a transaction counts with the branch that costs more, and a comparison costs nothing", () => {
   const machine = newMachine();
-  const one = batchOf((batch) => batch.txn(txn({ success: [put("a", text("1"))], failure: [put("b", text("1")), put("c", text("1"))] })));
+  const one = batchOf((batch) =>
+    batch.txn(txn({ success: [put("a", text("1"))], failure: [put("b", text("1")), put("c", text("1"))] })),
+  );
   assert.equal(growthCost(one.record, one.count, machine).keys, 2);
 });
 
@@ -121,7 +145,9 @@ test("copying or comparing large values counts as many records of work", () => {
   );
   assert.ok(kept.slices >= 10, `${kept.slices} slices`);
   const where = { start: text(""), end: undefined };
-  const compare = [{ where, target: "value" as const, result: "equal" as const, number: 0, value: new Uint8Array(MIB), lease: undefined }];
+  const compare = [
+    { where, target: "value" as const, result: "equal" as const, number: 0, value: new Uint8Array(MIB), lease: undefined },
+  ];
   const compared = apply(
     machine,
     batchOf((batch) => batch.txn(txn({ compare, success: [put("done", text(""))] }))),

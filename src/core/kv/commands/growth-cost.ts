@@ -88,7 +88,8 @@ function addTxn(packed: Packed, at: number, end: number, depth: number, cost: Gr
   let next = at + TXN_HEADER_BYTES;
   for (let left = view.getUint32(at, true); left > 0; left--) {
     if (end - next < COMPARE_HEADER_BYTES) return;
-    next += COMPARE_HEADER_BYTES + view.getUint32(next + 4, true) + view.getUint32(next + 8, true) + view.getUint32(next + 12, true);
+    next +=
+      COMPARE_HEADER_BYTES + view.getUint32(next + 4, true) + view.getUint32(next + 8, true) + view.getUint32(next + 12, true);
   }
   const success = { bytes: 0, keys: 0 };
   next = addOps(packed, next, end, view.getUint32(at + 4, true), depth, success);

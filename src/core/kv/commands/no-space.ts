@@ -9,7 +9,15 @@
  *   value of OP_NO_SPACE:  f64 which of SHORTAGES, from 1 | f64 used | f64 max
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
-import { COMMAND_HEADER_BYTES, NO_SPACE_BYTES, OP_COMPARE_AND_SWAP, OP_INCREMENT, OP_NO_SPACE, OP_PUT, OP_TXN } from "./command.ts";
+import {
+  COMMAND_HEADER_BYTES,
+  NO_SPACE_BYTES,
+  OP_COMPARE_AND_SWAP,
+  OP_INCREMENT,
+  OP_NO_SPACE,
+  OP_PUT,
+  OP_TXN,
+} from "./command.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
@@ -135,6 +143,7 @@ function grows(view: DataView, at: number): boolean {
 
 /** Tells whether either branch could put a key. */
 function puts(txn: TxnCommand): boolean {
-  const couldPut = (op: TxnCommandOp): boolean => op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && puts(op.txn));
+  const couldPut = (op: TxnCommandOp): boolean =>
+    op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && puts(op.txn));
   return txn.success.some(couldPut) || txn.failure.some(couldPut);
 }

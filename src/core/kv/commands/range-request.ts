@@ -22,6 +22,10 @@ export interface RangeRequest {
  * Tells whether a page leaves out key-values that the request wants. `skipped` is the number of
  * key-values in the pages before it.
  */
-export function isCut({ limit }: RangeRequest, page: { readonly more: boolean; readonly returned: number }, skipped = 0): boolean {
+export function isCut(
+  { limit }: RangeRequest,
+  page: { readonly more: boolean; readonly returned: number },
+  skipped = 0,
+): boolean {
   return page.more && (limit === 0 || skipped + page.returned < limit);
 }

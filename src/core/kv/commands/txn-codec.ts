@@ -24,7 +24,15 @@ import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitOf, type RefusalCode } from "../refusals.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import { COUNTERS_LEVEL, FEATURE_LEVEL } from "../../levels.ts";
-import { AMOUNT_BYTES, FLAG_IGNORE_LEASE, FLAG_IGNORE_VALUE, FLAG_COMMAND_LEASE, FLAG_NO_END, FLAG_PREV_KV, FLAG_TTL } from "./command.ts";
+import {
+  AMOUNT_BYTES,
+  FLAG_IGNORE_LEASE,
+  FLAG_IGNORE_VALUE,
+  FLAG_COMMAND_LEASE,
+  FLAG_NO_END,
+  FLAG_PREV_KV,
+  FLAG_TTL,
+} from "./command.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import type { RangeRequest } from "./range-request.ts";
 import { checkTxn } from "./txn-check.ts";
@@ -81,7 +89,8 @@ const scratch = new ByteWriter(1_024);
  */
 export function packTxn(txn: TxnCommand, opsMax: number = TXN_OPS_MAX): Uint8Array {
   const fault = checkTxn(txn, opsMax);
-  if (fault !== undefined) throw new CommandError({ code: fault, max: fault === "txnOps" ? opsMax : limitOf(fault), lease: undefined });
+  if (fault !== undefined)
+    throw new CommandError({ code: fault, max: fault === "txnOps" ? opsMax : limitOf(fault), lease: undefined });
   scratch.length = 0;
   writeTxn(scratch, txn);
   return scratch.written();
@@ -127,7 +136,8 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
   writer.u32(0);
   switch (op.kind) {
     case "put": {
-      const flags = (op.prevKv ? FLAG_PREV_KV : 0) | (op.ignoreValue ? FLAG_IGNORE_VALUE : 0) | (op.ignoreLease ? FLAG_IGNORE_LEASE : 0);
+      const flags =
+        (op.prevKv ? FLAG_PREV_KV : 0) | (op.ignoreValue ? FLAG_IGNORE_VALUE : 0) | (op.ignoreLease ? FLAG_IGNORE_LEASE : 0);
       writeUpToValue(writer, op, flags);
       writer.raw(op.value);
       break;
@@ -212,7 +222,13 @@ function upperBound(revision: number | undefined): number {
  * if the bytes are not a transaction. It never throws.
  */
 export function readTxn(bytes: Uint8Array): TxnCommand | RefusalCode {
-  return new TxnReader().read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length, FEATURE_LEVEL);
+  return new TxnReader().read(
+    bytes,
+    new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength),
+    0,
+    bytes.length,
+    FEATURE_LEVEL,
+  );
 }
 
 /**

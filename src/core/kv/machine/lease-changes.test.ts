@@ -234,7 +234,8 @@ test("a snapshot holds all leases, also those without keys and those whose id wa
   apply(again, (batch) => batch.grantLease(LEASE, 77), 5);
   const reading = readSnapshot(again);
   const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let slice = reading.read(50); slice !== undefined; slice = reading.read(50)) assert.equal(restoring.write(slice), undefined);
+  for (let slice = reading.read(50); slice !== undefined; slice = reading.read(50))
+    assert.equal(restoring.write(slice), undefined);
   const restored = restoring.finish({ index: again.appliedIndex, term: 1 });
   assert(restored instanceof KvMachine);
   assert.equal(stateHash(restored), stateHash(again));

@@ -108,7 +108,11 @@ class Drawing {
       value: this.value(),
       lease: this.#draw(2) === 0 ? this.one(LEASES) : undefined,
     }));
-    return { compare: compare.map((one) => (one.target === "value" ? one : { ...one, value: text("") })), success: ops(), failure: ops() };
+    return {
+      compare: compare.map((one) => (one.target === "value" ? one : { ...one, value: text("") })),
+      success: ops(),
+      failure: ops(),
+    };
   }
 
   command(batch: CommandBatch): void {

@@ -358,7 +358,12 @@ export class KvMachine {
   /**
    * Answers packed point reads as of a past revision, or returns why that revision cannot be read.
    */
-  readAt(reads: Uint8Array, count: number, revision: number, bytesMax: number = ANSWER_BYTES_MAX): Uint8Array<ArrayBuffer> | ReadRefused {
+  readAt(
+    reads: Uint8Array,
+    count: number,
+    revision: number,
+    bytesMax: number = ANSWER_BYTES_MAX,
+  ): Uint8Array<ArrayBuffer> | ReadRefused {
     return this.#refusal(revision) ?? this.#answer(reads, count, { revision, bytesMax });
   }
 
@@ -807,7 +812,8 @@ export class KvMachine {
   }
 
   #refuse(code: RefusalCode, lease: string | undefined): void {
-    if (this.#wantResults || this.#sessions.isUnderWay) this.#resultWriter.refuse(this.#commands.op, this.#currentRevision, code, lease);
+    if (this.#wantResults || this.#sessions.isUnderWay)
+      this.#resultWriter.refuse(this.#commands.op, this.#currentRevision, code, lease);
   }
 
   /** Answers a command that the leader had no room for. OP_NO_SPACE has taken its place. */
@@ -859,7 +865,11 @@ export class KvMachine {
   }
 
   /** Answers the point reads of read() and readAt(). */
-  #answer(reads: Uint8Array, count: number, options: { readonly revision: number; readonly bytesMax: number }): Uint8Array<ArrayBuffer> {
+  #answer(
+    reads: Uint8Array,
+    count: number,
+    options: { readonly revision: number; readonly bytesMax: number },
+  ): Uint8Array<ArrayBuffer> {
     const { table } = this;
     const { revision, bytesMax } = options;
     const writer = new ByteWriter(4_096);

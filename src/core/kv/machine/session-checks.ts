@@ -116,7 +116,13 @@ export class SessionApplying {
     const { answeredOp: op, answeredRefusal: refusal, answeredFlags: flags, answeredRevision: revision, answeredBytes } = table;
     if (refusal === 0 && (flags & KEPT_NOT) !== 0) this.#results.refuse(op, revision, "answerNotKept", undefined, revision);
     else
-      this.#results.repeat(op, refusal, flags & ~(KEPT_BYTES | KEPT_NOT), revision, (flags & KEPT_BYTES) === 0 ? NO_BODY : answeredBytes);
+      this.#results.repeat(
+        op,
+        refusal,
+        flags & ~(KEPT_BYTES | KEPT_NOT),
+        revision,
+        (flags & KEPT_BYTES) === 0 ? NO_BODY : answeredBytes,
+      );
   }
 }
 

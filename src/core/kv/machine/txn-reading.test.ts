@@ -21,7 +21,8 @@ function everything(revision: number): RangeRequest {
 
 test("a read-only transaction can read its past revisions to the end, even if they are compacted meanwhile", () => {
   const machine = newMachine();
-  for (const value of ["first", "second"]) for (let i = 0; i < 20; i++) apply(machine, (batch) => batch.put(text(`key ${i}`), text(value)));
+  for (const value of ["first", "second"])
+    for (let i = 0; i < 20; i++) apply(machine, (batch) => batch.put(text(`key ${i}`), text(value)));
   const ranges = [30, 21].map((revision) => ({ kind: "range" as const, request: everything(revision) }));
   const reading = machine.readTxn(packTxn({ compare: [], success: ranges, failure: [] }).slice());
   assert.ok(typeof reading !== "string");

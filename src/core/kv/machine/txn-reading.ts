@@ -57,7 +57,10 @@ export class TxnReading {
     this.#pin?.release();
     if (run.cut) this.#refused = { refused: "tooLarge", revision: run.revision };
     else if (run.refusal !== undefined) {
-      this.#refused = { refused: run.refusal.code === "future" ? "future" : "compacted", revision: run.refusal.max ?? run.revision };
+      this.#refused = {
+        refused: run.refusal.code === "future" ? "future" : "compacted",
+        revision: run.refusal.max ?? run.revision,
+      };
     } else this.#results.endTxn(run.revision, run.succeeded, false);
     return true;
   }

@@ -37,7 +37,8 @@ function create(keys: number): KvMachine {
   const machine = newMachine();
   for (let from = 0; from < keys; from += 10_000)
     apply(machine, (batch) => {
-      for (let key = from; key < Math.min(keys, from + 10_000); key++) batch.put(bytesOf(`k${key}`), bytesOf(String((key * 7_919) % keys)));
+      for (let key = from; key < Math.min(keys, from + 10_000); key++)
+        batch.put(bytesOf(`k${key}`), bytesOf(String((key * 7_919) % keys)));
     });
   return machine;
 }

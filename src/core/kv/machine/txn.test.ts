@@ -23,7 +23,11 @@ function create(history?: { revisionsMax: number; bytesMax: number }): KvMachine
   return new KvMachine({ table: createSimpleTable(), history });
 }
 
-function apply(machine: KvMachine, build: Build, { slice = 100, clockMs }: { slice?: number; clockMs?: number } = {}): ResultReader {
+function apply(
+  machine: KvMachine,
+  build: Build,
+  { slice = 100, clockMs }: { slice?: number; clockMs?: number } = {},
+): ResultReader {
   const reader = applyBatch(machine, build, clockMs, slice);
   assert(reader.next());
   return reader;
@@ -110,7 +114,8 @@ test("a transaction makes one revision, its events in the order of its operation
   assert.equal(result.succeeded, true);
   assert.equal(result.revision, 2);
   const keys: string[] = [];
-  for (let at = machine.table.firstEvent; at < machine.table.endEvent; at++) keys.push(textOf(machine.table.key(machine.table.event(at))));
+  for (let at = machine.table.firstEvent; at < machine.table.endEvent; at++)
+    keys.push(textOf(machine.table.key(machine.table.event(at))));
   assert.deepEqual(keys, ["b", "a", "c"]);
   assert.equal(run(machine, { success: [drop("missing"), get("a")] }).revision, 2);
   const empty = run(machine, {});
@@ -120,8 +125,16 @@ test("a transaction makes one revision, its events in the order of its operation
 test("answers before the first change have the old revision, and later ones the new revision", () => {
   const machine = create();
   run(machine, { success: [put("a", "0")] });
-  const result = run(machine, { success: [drop("missing"), get("a"), put("a", "1", { prevKv: true }), get("a"), range("", undefined)] });
-  assert.deepEqual(answers(result), ["delete 2 0 []", "get 2 1 [a=0@2]", "put 3 0 [a=0@2]", "get 3 1 [a=1@3]", "range 3 1 [a=1@3]"]);
+  const result = run(machine, {
+    success: [drop("missing"), get("a"), put("a", "1", { prevKv: true }), get("a"), range("", undefined)],
+  });
+  assert.deepEqual(answers(result), [
+    "delete 2 0 []",
+    "get 2 1 [a=0@2]",
+    "put 3 0 [a=0@2]",
+    "get 3 1 [a=1@3]",
+    "range 3 1 [a=1@3]",
+  ]);
 });
 
 test("version, revisions, value and lease can each be compared in four ways", () => {
@@ -162,7 +175,11 @@ test("a missing key has version, revisions and lease 0, and no comparison of its
   }
   for (const result of ["equal", "not", "less", "greater"] as const) {
     for (const value of ["", "x"])
-      assert.equal(run(machine, { compare: [compare("a", { target: "value", result, value: bytesOf(value) })] }).succeeded, false, result);
+      assert.equal(
+        run(machine, { compare: [compare("a", { target: "value", result, value: bytesOf(value) })] }).succeeded,
+        false,
+        result,
+      );
   }
 });
 
@@ -449,7 +466,11 @@ test("answers above the bound of a result are left out and the result says so, b
 });
 
 describe("a transaction that only reads", () => {
-  const read = (machine: KvMachine, parts: Partial<TxnCommand>, between: () => void = () => undefined): ResultReader | ReadRefused => {
+  const read = (
+    machine: KvMachine,
+    parts: Partial<TxnCommand>,
+    between: () => void = () => undefined,
+  ): ResultReader | ReadRefused => {
     const reading = machine.readTxn(packTxn(txnOf(parts)).slice());
     assert(typeof reading !== "string");
     while (!reading.step(1)) between();

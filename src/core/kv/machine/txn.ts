@@ -22,7 +22,14 @@ import type { RangeRequest } from "../commands/range-request.ts";
 import type { RevisionedData } from "../state/state.ts";
 import type { RecordRef, TableCursor } from "../table/table.ts";
 import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
-import { isOneKey, type TxnCommand, type TxnDelete, type TxnCommandOp, type TxnIncrement, type TxnPut } from "../commands/txn-command.ts";
+import {
+  isOneKey,
+  type TxnCommand,
+  type TxnDelete,
+  type TxnCommandOp,
+  type TxnIncrement,
+  type TxnPut,
+} from "../commands/txn-command.ts";
 import { counterBytes, counterSum } from "./counter.ts";
 import { TxnPlanning, type PlannedTxn } from "./txn-plan.ts";
 import { TxnWeight } from "./txn-weight.ts";

@@ -47,7 +47,8 @@ test("members that applied the same entries have the same hash at each revision,
       const under: { readonly revision: number; readonly reading: HashReading }[] = [];
       for (const change of list) {
         const build: Build = (batch) => {
-          if (change.kind === "put") batch.put(bytesOf(`k${change.key}`), bytesOf(change.value), change.ttl ? { ttlMs: 1e6 } : {});
+          if (change.kind === "put")
+            batch.put(bytesOf(`k${change.key}`), bytesOf(change.value), change.ttl ? { ttlMs: 1e6 } : {});
           else if (change.kind === "delete") batch.deleteKey(bytesOf(`k${change.key}`));
         };
         for (const machine of [one, other]) if (change.kind !== "compact") apply(machine, build);

@@ -14,16 +14,23 @@ test("the records that are kept are those that a full sort would put first, and 
   fc.assert(
     fc.property(puts, most, fc.constantFrom(...SORTS), fc.boolean(), (written, wanted, sortBy, isAscending) => {
       const table = createSimpleTable();
-      written.forEach((put, at) => table.put({ key: Uint8Array.of(put.key), value: put.value, revision: 2 + (at >> 1), lease: undefined }));
+      written.forEach((put, at) =>
+        table.put({ key: Uint8Array.of(put.key), value: put.value, revision: 2 + (at >> 1), lease: undefined }),
+      );
       const records = Array.from({ length: 31 }, (_, key) => table.find(Uint8Array.of(key))).filter((ref) => ref !== 0);
       const sorted = new SortedRecords(table, { sortBy, order: isAscending ? "ascending" : "descending" }, wanted);
       for (const ref of records) sorted.add(ref);
       while (!sorted.step(3));
-      const number = { version: table.version, createRevision: table.createRevision, modRevision: table.revision, value: table.revision }[
-        sortBy
-      ];
+      const number = {
+        version: table.version,
+        createRevision: table.createRevision,
+        modRevision: table.revision,
+        value: table.revision,
+      }[sortBy];
       const compare = (one: number, other: number): number =>
-        sortBy === "value" ? compareBytes(table.value(one), table.value(other)) : number.call(table, one) - number.call(table, other);
+        sortBy === "value"
+          ? compareBytes(table.value(one), table.value(other))
+          : number.call(table, one) - number.call(table, other);
       const expected = records.toSorted((one, other) => (isAscending ? 1 : -1) * compare(one, other)).slice(0, wanted);
       assert.deepEqual(
         Array.from({ length: sorted.length }, (_, place) => sorted.at(place)),

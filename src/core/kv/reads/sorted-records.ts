@@ -103,7 +103,9 @@ export class SortedRecords {
 
   #compare(left: number, right: number): number {
     const compared =
-      this.#sortBy === "value" ? this.#compareValues(this.#refs[left]!, this.#refs[right]!) : this.#numbers[left]! - this.#numbers[right]!;
+      this.#sortBy === "value"
+        ? this.#compareValues(this.#refs[left]!, this.#refs[right]!)
+        : this.#numbers[left]! - this.#numbers[right]!;
     return compared === 0 ? this.#came[left]! - this.#came[right]! : compared;
   }
 

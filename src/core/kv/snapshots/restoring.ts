@@ -275,7 +275,8 @@ export class SnapshotRestoring {
 
   #base(kv: UnpackedKv): SnapshotFaultReason | undefined {
     if (!isSound(kv)) return "malformed";
-    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision) return "order";
+    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || this.#events > 0 || kv.modRevision > this.#compactRevision)
+      return "order";
     if (this.#isStored ? this.#table.find(kv.key) !== 0 : compareBytes(kv.key, this.#lastKey) <= 0) return "order";
     if (kv.version > kv.modRevision - kv.createRevision + 1) return "malformed";
     const data = this.#data;
@@ -326,7 +327,8 @@ export class SnapshotRestoring {
    * one event in a revision.
    */
   #isNext(revision: number, newest: number): boolean {
-    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || revision > this.#revision || revision <= this.#compactRevision) return false;
+    if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || revision > this.#revision || revision <= this.#compactRevision)
+      return false;
     if (revision !== this.#lastRevision && revision !== this.#lastRevision + 1) return false;
     if (newest !== 0 && this.#table.revision(newest) >= revision) return false;
     this.#lastRevision = revision;
@@ -355,6 +357,7 @@ function isTime(ms: number): boolean {
 
 function isSound(kv: UnpackedKv): boolean {
   if (kv.key.length === 0 || kv.key.length > KEY_BYTES_MAX || kv.value.length > COMMAND_BYTES_MAX) return false;
-  if (!Number.isSafeInteger(kv.modRevision) || !Number.isSafeInteger(kv.createRevision) || !Number.isSafeInteger(kv.version)) return false;
+  if (!Number.isSafeInteger(kv.modRevision) || !Number.isSafeInteger(kv.createRevision) || !Number.isSafeInteger(kv.version))
+    return false;
   return kv.createRevision >= 2 && kv.createRevision <= kv.modRevision && kv.version >= 1;
 }

@@ -12,7 +12,16 @@ import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import { writeAnswer, writeSession } from "./session-records.ts";
 import { CAUSES } from "../table/event-queue.ts";
-import { SNAPSHOT_HEADER_BYTES, SNAPSHOT_MAGIC, SNAPSHOT_VERSION, TAG_BASE, TAG_DELETE, TAG_END, TAG_LEASE, TAG_PUT } from "./format.ts";
+import {
+  SNAPSHOT_HEADER_BYTES,
+  SNAPSHOT_MAGIC,
+  SNAPSHOT_VERSION,
+  TAG_BASE,
+  TAG_DELETE,
+  TAG_END,
+  TAG_LEASE,
+  TAG_PUT,
+} from "./format.ts";
 import type { TableCursor } from "../table/table.ts";
 
 /**
@@ -102,7 +111,11 @@ export class SnapshotReading {
   #fill(bytesMax: number): void {
     const writer = this.#writer;
     let digested = 0;
-    for (let budget = RECORDS_MAX; budget > 0 && writer.length < bytesMax && this.#phase !== "done" && !this.#isAtRecords; budget--) {
+    for (
+      let budget = RECORDS_MAX;
+      budget > 0 && writer.length < bytesMax && this.#phase !== "done" && !this.#isAtRecords;
+      budget--
+    ) {
       switch (this.#phase) {
         case "header":
           this.#header();

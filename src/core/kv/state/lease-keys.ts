@@ -42,7 +42,9 @@ export class LeaseKeys {
     if (this.count > 1) {
       const table = this.#table;
       const gathered = this.#gathered;
-      this.#sort ??= new SlicedSort(this.count, (one, other) => compareBytes(table.key(gathered[one]!), table.key(gathered[other]!)));
+      this.#sort ??= new SlicedSort(this.count, (one, other) =>
+        compareBytes(table.key(gathered[one]!), table.key(gathered[other]!)),
+      );
       // The sort does not tell how many comparisons it made. If it did not finish, it has used all
       // of them.
       if (!this.#sort.step(left)) return 0;

@@ -112,7 +112,8 @@ test("closing a session removes it with its answers and leaves the others", () =
 
 test("the numbers of sessions and slots are bounded", () => {
   const table = new SessionTable();
-  for (let low = 1; low <= SESSIONS_MAX; low++) assert.equal(table.open({ high: 0, low, window: 1, lifeMs: LIFE_MS }, 0), undefined);
+  for (let low = 1; low <= SESSIONS_MAX; low++)
+    assert.equal(table.open({ high: 0, low, window: 1, lifeMs: LIFE_MS }, 0), undefined);
   assert.equal(table.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "sessionsMax");
   table.close(0, 5);
   assert.equal(table.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), undefined);

@@ -115,7 +115,12 @@ export class SessionTable {
    * session, the table may fill `share` of its bounds.
    */
   open(
-    { high, low, window, lifeMs }: { readonly high: number; readonly low: number; readonly window: number; readonly lifeMs: number },
+    {
+      high,
+      low,
+      window,
+      lifeMs,
+    }: { readonly high: number; readonly low: number; readonly window: number; readonly lifeMs: number },
     clockMs: number,
     share = 1,
   ): "sessionsMax" | "sessionSlotsMax" | undefined {

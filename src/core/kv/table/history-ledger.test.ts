@@ -30,7 +30,8 @@ class PlainLedger {
   }
 
   freeing(bytes: number): number {
-    for (let revision = this.compacted + 1; revision <= this.last; revision++) if (this.through(revision) >= bytes) return revision;
+    for (let revision = this.compacted + 1; revision <= this.last; revision++)
+      if (this.through(revision) >= bytes) return revision;
     return this.last > this.compacted ? this.last : 0;
   }
 
@@ -74,38 +75,47 @@ test("the ledger agrees with one that looks at every revision", () => {
     },
   );
   fc.assert(
-    fc.property(fc.constantFrom(0, 1, 4_094, 4_095, 100_000), fc.array(step, { maxLength: 25 }), fc.boolean(), (from, steps, isFreed) => {
-      const ledger = new HistoryLedger({ revisionsMax: 1e9, bytesMax: 1e9 }, from);
-      const plain = new PlainLedger(from);
-      for (const one of steps) {
-        if (one.do === "add") {
-          const revision = Math.max(plain.last, plain.compacted + 1) + one.after;
-          ledger.add(revision, one.bytes);
-          plain.add(revision, one.bytes);
-        } else if (one.do === "compact") {
-          const through = Math.max(plain.compacted, plain.last - one.back);
-          ledger.compact(through);
-          plain.compacted = through;
-        } else {
-          const through = Math.max(0, plain.last - one.back);
-          ledger.limit(one);
-          ledger.trim(through);
-          plain.trim(through, one);
-        }
-        assert.equal(ledger.compactRevision, plain.compacted);
-        assert.equal(ledger.lastRevision, plain.last);
-        assert.equal(ledger.historyBytes, plain.total);
-        assert.equal(ledger.bytesThrough(plain.last - 2), plain.through(plain.last - 2));
-        // Once the memory of compacted revisions is freed, their bytes are forgotten.
-        if (isFreed) ledger.forget(plain.compacted);
-        for (const revisionsMax of isFreed ? [] : [0, 3, 6_000])
-          for (const bytesMax of [0, 150]) {
-            const limits = { revisionsMax, bytesMax };
-            assert.equal(ledger.freedAnyway(limits), plain.freedAnyway(limits), `held: ${revisionsMax} revisions, ${bytesMax} bytes`);
+    fc.property(
+      fc.constantFrom(0, 1, 4_094, 4_095, 100_000),
+      fc.array(step, { maxLength: 25 }),
+      fc.boolean(),
+      (from, steps, isFreed) => {
+        const ledger = new HistoryLedger({ revisionsMax: 1e9, bytesMax: 1e9 }, from);
+        const plain = new PlainLedger(from);
+        for (const one of steps) {
+          if (one.do === "add") {
+            const revision = Math.max(plain.last, plain.compacted + 1) + one.after;
+            ledger.add(revision, one.bytes);
+            plain.add(revision, one.bytes);
+          } else if (one.do === "compact") {
+            const through = Math.max(plain.compacted, plain.last - one.back);
+            ledger.compact(through);
+            plain.compacted = through;
+          } else {
+            const through = Math.max(0, plain.last - one.back);
+            ledger.limit(one);
+            ledger.trim(through);
+            plain.trim(through, one);
           }
-        for (const bytes of [0, 1, 150]) assert.equal(ledger.revisionFreeing(bytes), plain.freeing(bytes), `freeing ${bytes}`);
-      }
-    }),
+          assert.equal(ledger.compactRevision, plain.compacted);
+          assert.equal(ledger.lastRevision, plain.last);
+          assert.equal(ledger.historyBytes, plain.total);
+          assert.equal(ledger.bytesThrough(plain.last - 2), plain.through(plain.last - 2));
+          // Once the memory of compacted revisions is freed, their bytes are forgotten.
+          if (isFreed) ledger.forget(plain.compacted);
+          for (const revisionsMax of isFreed ? [] : [0, 3, 6_000])
+            for (const bytesMax of [0, 150]) {
+              const limits = { revisionsMax, bytesMax };
+              assert.equal(
+                ledger.freedAnyway(limits),
+                plain.freedAnyway(limits),
+                `held: ${revisionsMax} revisions, ${bytesMax} bytes`,
+              );
+            }
+          for (const bytes of [0, 1, 150]) assert.equal(ledger.revisionFreeing(bytes), plain.freeing(bytes), `freeing ${bytes}`);
+        }
+      },
+    ),
     { numRuns: 150 },
   );
 });

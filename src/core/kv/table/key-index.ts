@@ -63,7 +63,11 @@ export class KeyIndex {
   readonly #retired: number[] = [];
   #depth = 0;
 
-  constructor(options: { readonly control: Uint32Array; readonly slabs: Slabs; readonly onGrowth: (growth: SharedTableGrowth) => void }) {
+  constructor(options: {
+    readonly control: Uint32Array;
+    readonly slabs: Slabs;
+    readonly onGrowth: (growth: SharedTableGrowth) => void;
+  }) {
     this.#control = options.control;
     this.#slabs = options.slabs;
     this.#onGrowth = options.onGrowth;

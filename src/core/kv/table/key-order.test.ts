@@ -49,7 +49,10 @@ class NumberOrder {
       const from = (ref & SLAB_UNITS_MASK) * 8 + KEY_HEADER_BYTES;
       return Number(
         String.fromCharCode(
-          ...this.slabs.bytes[ref >>> SLAB_UNITS_LOG2]!.subarray(from + this.#beginning.length, from + this.#beginning.length + 10),
+          ...this.slabs.bytes[ref >>> SLAB_UNITS_LOG2]!.subarray(
+            from + this.#beginning.length,
+            from + this.#beginning.length + 10,
+          ),
         ),
       );
     };

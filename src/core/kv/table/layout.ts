@@ -141,7 +141,8 @@ export function wide(low: number, high: number): number {
 
 /** Returns the version of the record whose first word is at `at`. */
 export function versionAt(words: Uint32Array, at: number): number {
-  const high = ((words[at + RECORD_REVISION_HIGH]! >>> HIGH_BITS) << 10) | ((words[at + RECORD_CREATE_HIGH]! >>> HIGH_BITS) & 0x3ff);
+  const high =
+    ((words[at + RECORD_REVISION_HIGH]! >>> HIGH_BITS) << 10) | ((words[at + RECORD_CREATE_HIGH]! >>> HIGH_BITS) & 0x3ff);
   return wide(words[at + RECORD_VERSION_LOW]!, high);
 }
 

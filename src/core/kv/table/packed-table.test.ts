@@ -30,7 +30,14 @@ describe("the packed table agrees with the simple one", () => {
   });
 
   test("on few keys with long chains", () => {
-    checkAgreement({ create, keys: awkwardKeys().slice(0, 3), valueBytes: (value) => (value % 8) * 50, steps: 250, runs: 100, seed: 2 });
+    checkAgreement({
+      create,
+      keys: awkwardKeys().slice(0, 3),
+      valueBytes: (value) => (value % 8) * 50,
+      steps: 250,
+      runs: 100,
+      seed: 2,
+    });
   });
 
   test("on enough keys for a tree of several nodes", () => {
@@ -39,7 +46,14 @@ describe("the packed table agrees with the simple one", () => {
 
   test("on values that are empty, or larger than a slab's largest place, or than a slab", () => {
     const sizes = [0, 1, 262_000, 262_200, 2_097_152];
-    checkAgreement({ create, keys: awkwardKeys().slice(0, 4), valueBytes: (value) => sizes[value % 5]!, steps: 12, runs: 15, seed: 4 });
+    checkAgreement({
+      create,
+      keys: awkwardKeys().slice(0, 4),
+      valueBytes: (value) => sizes[value % 5]!,
+      steps: 12,
+      runs: 15,
+      seed: 4,
+    });
   });
 });
 
@@ -58,7 +72,14 @@ describe("canaries: the agreement rejects", () => {
   };
 
   test("no correct table", () => {
-    checkAgreement({ create: createSimpleTable, keys: awkwardKeys(), valueBytes: (value) => value % 40, steps: 60, runs: 20, seed: 1 });
+    checkAgreement({
+      create: createSimpleTable,
+      keys: awkwardKeys(),
+      valueBytes: (value) => value % 40,
+      steps: 60,
+      runs: 20,
+      seed: 1,
+    });
   });
 
   test("a table that forgets a deletion", () => {
@@ -212,7 +233,8 @@ describe("the packed table", () => {
   test("tells before a put that its address space is used up", () => {
     const table = createTable({ hashSeed: seed, slabsMax: 6 });
     let revision = 1;
-    while (table.fits(300_000)) table.put({ key: keyOf(revision), value: bytesOf(300_000, 1), revision: ++revision, lease: undefined });
+    while (table.fits(300_000))
+      table.put({ key: keyOf(revision), value: bytesOf(300_000, 1), revision: ++revision, lease: undefined });
     assert.ok(table.keys >= 2 && table.keys < 6);
     for (let i = 1; i <= table.keys; i++) assert.equal(table.value(table.find(keyOf(i))).length, 300_000);
     assert.equal(create().fits(2 ** 29), false);

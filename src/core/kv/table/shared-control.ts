@@ -12,7 +12,14 @@
  * The slots are numbers behind an ordinary sequence lock. Both sides access them only with atomic
  * operations. JavaScript gives these one total order on every processor.
  */
-import { CONTROL_RECLAMATIONS, CONTROL_SLOTS, CONTROL_SLOTS_SEQUENCE, CONTROL_WORDS, REVISION_LIMIT, SHARED_SLOTS } from "./layout.ts";
+import {
+  CONTROL_RECLAMATIONS,
+  CONTROL_SLOTS,
+  CONTROL_SLOTS_SEQUENCE,
+  CONTROL_WORDS,
+  REVISION_LIMIT,
+  SHARED_SLOTS,
+} from "./layout.ts";
 import { assert } from "../../assert.ts";
 
 const PUBLISHED_LOW: number = CONTROL_SLOTS;

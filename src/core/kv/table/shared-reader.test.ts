@@ -136,7 +136,8 @@ describe("a reader of a shared table", () => {
           // The used part of each buffer is at its beginning, except in the index.
           const { kind, buffer } = handle.buffers[place % handle.buffers.length]!;
           const words = new Uint32Array(buffer!);
-          words[kind === "index" ? used[place % used.length]! : place % 1500] = word % 3 === 0 ? word : index[used[word % used.length]!]!;
+          words[kind === "index" ? used[place % used.length]! : place % 1500] =
+            word % 3 === 0 ? word : index[used[word % used.length]!]!;
         }
         for (let i = 1; i <= 50; i++) reader.get(keyOf(i));
       }),
@@ -153,7 +154,10 @@ describe("a reader of a shared table", () => {
       const stop = new SharedArrayBuffer(4);
       const input: ReaderInput = { handle: table.share(), growths: port2, answers: 150_000, stop };
       table.onSharedGrowth((growth) => port1.postMessage(growth));
-      const worker = new Worker(new URL("../test/shared-history-reader.js", import.meta.url), { workerData: input, transferList: [port2] });
+      const worker = new Worker(new URL("../test/shared-history-reader.js", import.meta.url), {
+        workerData: input,
+        transferList: [port2],
+      });
       const reported = once(worker, "message") as Promise<[ReaderReport]>;
       const stopped = new Int32Array(stop);
       let revision = 0;

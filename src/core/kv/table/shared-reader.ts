@@ -249,7 +249,9 @@ export class SharedTableReader {
     const length = word & VALUE_BYTES_MASK;
     if (from + length > bytes.length) return AGAIN;
     const value =
-      length <= POOLED_BYTES_MAX ? this.#pooled(words, from >>> 2, length) : (bytes.slice(from, from + length) as Uint8Array<ArrayBuffer>);
+      length <= POOLED_BYTES_MAX
+        ? this.#pooled(words, from >>> 2, length)
+        : (bytes.slice(from, from + length) as Uint8Array<ArrayBuffer>);
     return {
       createRevision: wide(words[first + RECORD_CREATE_LOW]!, words[first + RECORD_CREATE_HIGH]!),
       modRevision,

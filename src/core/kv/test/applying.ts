@@ -35,7 +35,12 @@ export function begin(machine: KvMachine, what: Build | PackedBatch, clockMs: nu
 }
 
 /** Applies one entry, in slices of this many records, and returns the results of its commands. */
-export function apply(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs, slice = 1_000): ResultReader {
+export function apply(
+  machine: KvMachine,
+  what: Build | PackedBatch,
+  clockMs: number = machine.clockMs,
+  slice = 1_000,
+): ResultReader {
   begin(machine, what, clockMs);
   while (!machine.step(slice));
   return new ResultReader(machine.results());

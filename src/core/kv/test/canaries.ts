@@ -401,7 +401,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a granted lease ends with its last key",
     spoil: (machine) =>
-      replace(field(field(machine, "data"), "leases"), "add", (original) => (lease) => original({ ...(lease as object), kind: 1 })),
+      replace(
+        field(field(machine, "data"), "leases"),
+        "add",
+        (original) => (lease) => original({ ...(lease as object), kind: 1 }),
+      ),
   },
   {
     name: "a snapshot stores granted leases as leases of puts",
@@ -419,7 +423,8 @@ export const CANARIES: readonly Canary[] = [
         const before = changes.deleted;
         const left = original(Math.min(budget as number, 2));
         const own = machine as unknown as { currentRevision: number };
-        if (changes.cause === "revocation" && changes.deleted > before && field<boolean>(changes, "isEnding")) own.currentRevision++;
+        if (changes.cause === "revocation" && changes.deleted > before && field<boolean>(changes, "isEnding"))
+          own.currentRevision++;
         return left;
       }),
   },
@@ -467,7 +472,8 @@ export const CANARIES: readonly Canary[] = [
     spoil: (machine) =>
       replace(machine, "runTxn", (original) => (run, budget) => {
         const left = original(run, budget);
-        if ((run as { refusal: unknown }).refusal !== undefined) (machine as unknown as { currentRevision: number }).currentRevision++;
+        if ((run as { refusal: unknown }).refusal !== undefined)
+          (machine as unknown as { currentRevision: number }).currentRevision++;
         return left;
       }),
   },
@@ -566,7 +572,11 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a command does not renew its session",
     spoil: (machine) =>
-      replace(sessionsOf(machine), "begin", (original) => (command, clockMs) => original(command, Math.min(clockMs as number, 0))),
+      replace(
+        sessionsOf(machine),
+        "begin",
+        (original) => (command, clockMs) => original(command, Math.min(clockMs as number, 0)),
+      ),
   },
   {
     name: "a refusal is not remembered",

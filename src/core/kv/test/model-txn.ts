@@ -159,7 +159,11 @@ function holds(compare: ModelCompare, state: ReadonlyMap<string, ModelKv>): bool
     if (target === "value" && kv === undefined) return false;
     const left = target === "value" ? kv!.value : numberOf(kv, target);
     const right =
-      target === "value" ? compare.value : target === "lease" ? BigInt.asIntN(64, BigInt(`0x${compare.lease ?? "0"}`)) : compare.number;
+      target === "value"
+        ? compare.value
+        : target === "lease"
+          ? BigInt.asIntN(64, BigInt(`0x${compare.lease ?? "0"}`))
+          : compare.number;
     return { equal: left === right, not: left !== right, less: left < right, greater: left > right }[result];
   };
   return found.length === 0 ? one(undefined) : found.every(one);
@@ -237,14 +241,23 @@ export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnRe
           }
           const value = put.keep === "value" || put.keep === "both" ? before!.value : put.value;
           const createRevision = before?.createRevision ?? revision + 1;
-          work.set(op.key, { key: op.key, value, lease, createRevision, modRevision: revision + 1, version: (before?.version ?? 0) + 1 });
+          work.set(op.key, {
+            key: op.key,
+            value,
+            lease,
+            createRevision,
+            modRevision: revision + 1,
+            version: (before?.version ?? 0) + 1,
+          });
           changes.push({ key: op.key, put: { value, lease }, cause: undefined });
           if (op.op === "increment") answer("increment", { number: Number(value) });
           else answer("put", { kvs: op.prevKv === true && before !== undefined ? [before] : [] });
           break;
         }
         case "delete": {
-          const gone = [...work.values()].filter(({ key }) => covers(op, key)).sort((left, right) => (left.key < right.key ? -1 : 1));
+          const gone = [...work.values()]
+            .filter(({ key }) => covers(op, key))
+            .sort((left, right) => (left.key < right.key ? -1 : 1));
           for (const { key } of gone) {
             work.delete(key);
             changes.push({ key, put: undefined, cause: "request" });

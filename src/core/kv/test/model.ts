@@ -160,7 +160,8 @@ export class Model {
       const alone = this.#runTxn(index, at, { op: "txn", txn: { compare: [], success: [command], failure: [] } }, result);
       return { ...result, refusal: alone.refusal, revision: alone.revision, counter: alone.answers[0]?.number ?? 0 };
     }
-    if (command.op === "txn" || command.op === "compact" || command.op === "limitHistory") return this.#runTxn(index, at, command, result);
+    if (command.op === "txn" || command.op === "compact" || command.op === "limitHistory")
+      return this.#runTxn(index, at, command, result);
     if (command.op === "grant" || command.op === "renew" || command.op === "revoke") return this.#runLease(command, result);
     const prevKvs = (kvs: readonly ModelKv[]): readonly ModelKv[] => ("prevKv" in command && command.prevKv === true ? kvs : []);
     if (command.op === "deleteKey" || command.op === "deleteRange") {
@@ -212,7 +213,10 @@ export class Model {
     }
   }
 
-  #runLease(command: ModelCommand & { readonly op: "grant" | "renew" | "revoke" }, nothing: Omit<ModelResult, "revision">): ModelResult {
+  #runLease(
+    command: ModelCommand & { readonly op: "grant" | "renew" | "revoke" },
+    nothing: Omit<ModelResult, "revision">,
+  ): ModelResult {
     const result = { ...nothing, revision: this.revision };
     switch (command.op) {
       case "grant":

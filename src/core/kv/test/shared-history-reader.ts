@@ -31,7 +31,10 @@ function check(key: number, before: number, after: number, answer: SharedHit | u
     assert.fail(`key ${key} is missing between revisions ${before} and ${after}`);
   }
   const { modRevision, createRevision, version, value } = answer;
-  assert.ok(modRevision >= oldest && modRevision <= after, `revision ${modRevision} of key ${key}, published ${before} to ${after}`);
+  assert.ok(
+    modRevision >= oldest && modRevision <= after,
+    `revision ${modRevision} of key ${key}, published ${before} to ${after}`,
+  );
   assert.equal(modRevision % HISTORY_KEYS, key, "the record is the key's");
   assert.ok(!isDeletion(modRevision));
   assert.equal(createRevision, createRevisionOf(modRevision));

@@ -236,7 +236,16 @@ export class SimpleTable implements Table {
     this.lastRevision = Math.max(this.lastRevision, record.revision);
     const { revision, createRevision, version, lease, cause } = record;
     const key = record.key.slice();
-    const added: SimpleRecord = { ref: this.nextRef++, key, value: record.value.slice(), revision, createRevision, version, lease, cause };
+    const added: SimpleRecord = {
+      ref: this.nextRef++,
+      key,
+      value: record.value.slice(),
+      revision,
+      createRevision,
+      version,
+      lease,
+      cause,
+    };
     this.records.set(added.ref, added);
     const chain = this.chains.get(text(key));
     if (chain === undefined) {

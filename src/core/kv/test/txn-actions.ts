@@ -85,7 +85,13 @@ export function answersOf(results: ResultReader, plain: (kv: UnpackedKv) => Mode
     reader.next();
     const { kind, revision, number, more, succeeded } = reader;
     const isTxn = kind === KIND_TXN;
-    answers.push({ kind: KINDS[kind]!, revision, number, flag: isTxn ? succeeded : more, kvs: isTxn ? [] : reader.kvs().map(plain) });
+    answers.push({
+      kind: KINDS[kind]!,
+      revision,
+      number,
+      flag: isTxn ? succeeded : more,
+      kvs: isTxn ? [] : reader.kvs().map(plain),
+    });
     if (isTxn) left += reader.items;
   }
   return answers;
@@ -114,7 +120,13 @@ const compare: fc.Arbitrary<ModelCompare> = fc
   .tuple(
     where,
     fc.record({
-      target: fc.constantFrom("version" as const, "createRevision" as const, "modRevision" as const, "value" as const, "lease" as const),
+      target: fc.constantFrom(
+        "version" as const,
+        "createRevision" as const,
+        "modRevision" as const,
+        "value" as const,
+        "lease" as const,
+      ),
       result: fc.constantFrom("equal" as const, "not" as const, "less" as const, "greater" as const),
       number: fc.oneof(fc.integer({ min: -1, max: 3 }), fc.integer({ min: 0, max: 30 })),
       value,
@@ -176,7 +188,10 @@ const write: fc.Arbitrary<ModelOp> = fc.oneof(
       keep: fc.constantFrom("value" as const, "lease" as const, "both" as const),
     }),
   },
-  { weight: 2, arbitrary: fc.tuple(where, fc.boolean()).map(([target, prevKv]) => ({ op: "delete" as const, ...target, prevKv })) },
+  {
+    weight: 2,
+    arbitrary: fc.tuple(where, fc.boolean()).map(([target, prevKv]) => ({ op: "delete" as const, ...target, prevKv })),
+  },
 );
 
 const { txn: anyTxn } = fc.letrec<{ txn: ModelTxn; ops: ModelOp[] }>((tie) => ({

@@ -175,7 +175,12 @@ export class World {
         return this.#pump(action.records);
       case "snapshot":
         this.#taking?.reading.cancel();
-        this.#taking = { reading: readSnapshot(this.machine), hash: stateHash(this.machine), index: this.machine.appliedIndex, slices: [] };
+        this.#taking = {
+          reading: readSnapshot(this.machine),
+          hash: stateHash(this.machine),
+          index: this.machine.appliedIndex,
+          slices: [],
+        };
         return;
       case "readSnapshot":
         return this.#readSnapshot(action.bytes);
@@ -189,7 +194,13 @@ export class World {
     return ids[watch % Math.max(1, ids.length)] ?? -1;
   }
 
-  #apply(commands: readonly ModelCommand[], passMs: number, slices: readonly number[], peek: boolean, session?: EntrySession): void {
+  #apply(
+    commands: readonly ModelCommand[],
+    passMs: number,
+    slices: readonly number[],
+    peek: boolean,
+    session?: EntrySession,
+  ): void {
     const entry = this.#propose(commands, passMs, session);
     const expected = this.model.apply(entry.index, entry.clockMs, commands, session);
     this.machine.begin(entry, true);
@@ -218,7 +229,11 @@ export class World {
       }
       const answers = reader.op === OP_TXN && refusal === undefined ? answersOf(reader, plain) : [];
       const renewed = Array.from({ length: reader.renewals }, (_, at) => reader.renewedTtlMs(at));
-      assert.deepEqual({ refusal: refusal?.code, revision, succeeded, deleted, counter, prevKvs, renewed, answers }, result, "result");
+      assert.deepEqual(
+        { refusal: refusal?.code, revision, succeeded, deleted, counter, prevKvs, renewed, answers },
+        result,
+        "result",
+      );
     }
     assert.equal(reader.next(), false);
     this.#checkAll(this.machine.revision);
@@ -238,7 +253,11 @@ export class World {
       const answer = reading.result();
       assert(answer !== "tooLarge");
       const keys = unpackLeaseKeys(answer.keys, answer.count).map(textOf);
-      assert.deepEqual([answer.ttlMs, answer.dueMs, keys], [wantedTtl, wantedDue, model.leaseKeys(id)], "the times and keys of a lease");
+      assert.deepEqual(
+        [answer.ttlMs, answer.dueMs, keys],
+        [wantedTtl, wantedDue, model.leaseKeys(id)],
+        "the times and keys of a lease",
+      );
     }
     assert.equal(machine.lease("00000000000000ee", true), undefined);
   }
@@ -288,7 +307,16 @@ export class World {
     const revision = back === undefined ? undefined : model.revision - back;
     const bounds =
       filter === undefined ? {} : { minModRevision: model.revision - filter, maxCreateRevision: model.revision - (filter >> 1) };
-    const request: RangeRequest = { interval: intervalOf(start, end), limit, order, sortBy, keysOnly, countOnly, revision, ...bounds };
+    const request: RangeRequest = {
+      interval: intervalOf(start, end),
+      limit,
+      order,
+      sortBy,
+      keysOnly,
+      countOnly,
+      revision,
+      ...bounds,
+    };
     const at = revision ?? model.revision;
     const expectation = { compact: model.compactRevision, revision: model.revision };
     const reading = this.machine.range(request);
@@ -401,7 +429,14 @@ export class World {
     const { revision } = hubOf(this.machine).add(request);
     const received = initial ? this.model.revision : (fromRevision ?? this.model.revision + 1) - 1;
     assert.equal(revision, received, "the revision after which a watch begins");
-    const rest = { progressWanted: false, reset: undefined, part: undefined, creditBytes: 0, initialWanted: initial, ended: false };
+    const rest = {
+      progressWanted: false,
+      reset: undefined,
+      part: undefined,
+      creditBytes: 0,
+      initialWanted: initial,
+      ended: false,
+    };
     this.#watches.set(id, { request, start, end, received, ...rest });
   }
 
@@ -440,7 +475,8 @@ export class World {
     const watching = this.#watches.get(output.id);
     assert(watching !== undefined && !watching.ended, "only open watches receive outputs");
     const { revision } = output;
-    if (output.kind === "events" || output.kind === "reset") assert(watching.creditBytes > 0, "a watch without credit receives no data");
+    if (output.kind === "events" || output.kind === "reset")
+      assert(watching.creditBytes > 0, "a watch without credit receives no data");
     if (watching.initialWanted) {
       assert(output.kind === "reset" && output.reason === "initial", "the watch begins with the present key-values");
       watching.initialWanted = output.more;
@@ -491,7 +527,8 @@ export class World {
   #onEvents(watching: Watching, output: WatchOutput): void {
     const { revision, count, bytes, more } = output;
     const { events: eventsMax, bytes: bytesMax, copiesBytes } = hubOf(this.machine).partBounds;
-    if (watching.part !== undefined) assert.equal(revision, watching.part.revision, "a revision is completed before another begins");
+    if (watching.part !== undefined)
+      assert.equal(revision, watching.part.revision, "a revision is completed before another begins");
     const events = [...(watching.part?.events ?? []), ...unpackEvents(output)];
     const expected = this.#eventsAt(watching, revision);
     assert(count <= eventsMax && (count === 1 || bytes.length < bytesMax + EVENT_BYTES_MAX), "a part is bounded");
@@ -632,7 +669,15 @@ function append(batch: CommandBatch, command: PlainCommand): void {
 }
 
 function everything(revision: number | undefined): RangeRequest {
-  return { interval: intervalOf("", undefined), limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision };
+  return {
+    interval: intervalOf("", undefined),
+    limit: 0,
+    order: "ascending",
+    sortBy: "key",
+    keysOnly: false,
+    countOnly: false,
+    revision,
+  };
 }
 
 export function plain(kv: UnpackedKv): ModelKv {
@@ -707,7 +752,10 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
   { weight: 2, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, ttlMs }) },
   { weight: 4, arbitrary: fc.record({ op: fc.constant("put" as const), key, value, lease }) },
   { weight: 4, arbitrary: fc.record({ op: fc.constant("grant" as const), lease, ttlMs }) },
-  { weight: 2, arbitrary: fc.record({ op: fc.constant("renew" as const), leases: fc.array(lease, { minLength: 1, maxLength: 8 }) }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({ op: fc.constant("renew" as const), leases: fc.array(lease, { minLength: 1, maxLength: 8 }) }),
+  },
   { weight: 1, arbitrary: fc.record({ op: fc.constant("revoke" as const), lease }) },
   { weight: 6, arbitrary: txn.map((one) => ({ op: "txn" as const, txn: one })) },
   { weight: 3, arbitrary: increment },
@@ -724,12 +772,23 @@ const plainCommand: fc.Arbitrary<PlainCommand> = fc.oneof(
   },
   { weight: 2, arbitrary: fc.record({ op: fc.constant("deleteKey" as const), key, prevKv: fc.boolean() }) },
   { weight: 1, arbitrary: fc.constant({ op: "deleteRange" as const, start: "", end: undefined }) },
-  { weight: 1, arbitrary: fc.tuple(interval, fc.boolean()).map(([range, prevKv]) => ({ op: "deleteRange" as const, ...range, prevKv })) },
   {
     weight: 1,
-    arbitrary: fc.record({ op: fc.constant("compareAndSwap" as const), key, expected: fc.option(value, { nil: undefined }), value }),
+    arbitrary: fc.tuple(interval, fc.boolean()).map(([range, prevKv]) => ({ op: "deleteRange" as const, ...range, prevKv })),
   },
-  { weight: 1, arbitrary: fc.record({ op: fc.constant("compareAndSwap" as const), key, expected: fc.constant(undefined), value, ttlMs }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({
+      op: fc.constant("compareAndSwap" as const),
+      key,
+      expected: fc.option(value, { nil: undefined }),
+      value,
+    }),
+  },
+  {
+    weight: 1,
+    arbitrary: fc.record({ op: fc.constant("compareAndSwap" as const), key, expected: fc.constant(undefined), value, ttlMs }),
+  },
 );
 const nthSession: fc.Arbitrary<number> = fc.nat(3);
 const command: fc.Arbitrary<ModelCommand> = fc.oneof(
@@ -761,7 +820,10 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
       do: fc.constant("apply" as const),
       commands,
       session: fc.option(entrySession, { nil: undefined, freq: 2 }),
-      passMs: fc.oneof({ weight: 15, arbitrary: fc.integer({ min: 0, max: 15 }) }, { weight: 1, arbitrary: fc.constantFrom(990, 1_000) }),
+      passMs: fc.oneof(
+        { weight: 15, arbitrary: fc.integer({ min: 0, max: 15 }) },
+        { weight: 1, arbitrary: fc.constantFrom(990, 1_000) },
+      ),
       slices: fc.array(fc.integer({ min: 1, max: 9 }), { minLength: 1, maxLength: 3 }),
       peek: fc.boolean(),
     }),
@@ -789,7 +851,13 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
     weight: 1,
     arbitrary: fc
       .tuple(interval, order, fc.integer({ min: 1, max: 200 }), commands)
-      .map(([range, direction, bytesMax, passing]) => ({ do: "scan" as const, ...range, order: direction, bytesMax, commands: passing })),
+      .map(([range, direction, bytesMax, passing]) => ({
+        do: "scan" as const,
+        ...range,
+        order: direction,
+        bytesMax,
+        commands: passing,
+      })),
   },
   {
     weight: 1,
@@ -817,7 +885,10 @@ export const action: fc.Arbitrary<Action> = fc.oneof(
       .map(([range, rest]) => ({ do: "watch" as const, ...range, ...rest })),
   },
   { weight: 4, arbitrary: fc.record({ do: fc.constant("credit" as const), watch: nth, bytes: fc.constantFrom(1, 100, 1_000) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constantFrom("progress" as const, "progress" as const, "unwatch" as const), watch: nth }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({ do: fc.constantFrom("progress" as const, "progress" as const, "unwatch" as const), watch: nth }),
+  },
   { weight: 5, arbitrary: fc.record({ do: fc.constant("pump" as const), records: fc.constantFrom(1, 2, 5, 6, 8, 50) }) },
   { weight: 1, arbitrary: fc.constant({ do: "snapshot" as const }) },
   { weight: 3, arbitrary: fc.record({ do: fc.constant("readSnapshot" as const), bytes: fc.constantFrom(1, 30, 200, 5_000) }) },

@@ -299,7 +299,16 @@ export class WatchCohort {
     const cost = part.packed === undefined ? count : 1;
     const revision = this.#underWay;
     const bytes = this.#pack(part, prevKv);
-    this.#outlet.tell(member, { id, kind: "events", revision, bytes, count, reason: undefined, compactRevision: undefined, more });
+    this.#outlet.tell(member, {
+      id,
+      kind: "events",
+      revision,
+      bytes,
+      count,
+      reason: undefined,
+      compactRevision: undefined,
+      more,
+    });
     this.#setPart(member, more ? this.#noPart(prevKv) : undefined);
     if (more) {
       member.from = this.#position;

@@ -47,7 +47,10 @@ const action: fc.Arbitrary<Action> = fc.oneof(
       )
       .map(([range, rest]) => ({ do: "watch" as const, ...range, ...rest })),
   },
-  { weight: 8, arbitrary: fc.record({ do: fc.constant("credit" as const), watch: nth, bytes: fc.constantFrom(1, 120, 400, 100_000) }) },
+  {
+    weight: 8,
+    arbitrary: fc.record({ do: fc.constant("credit" as const), watch: nth, bytes: fc.constantFrom(1, 120, 400, 100_000) }),
+  },
   { weight: 7, arbitrary: fc.record({ do: fc.constant("pump" as const), records: fc.constantFrom(1, 2, 3, 8, 40) }) },
   { weight: 1, arbitrary: fc.record({ do: fc.constantFrom("progress" as const, "unwatch" as const), watch: nth }) },
   { weight: 2, arbitrary: fc.record({ do: fc.constant("maintain" as const), records: fc.constantFrom(1, 1_000) }) },

@@ -45,7 +45,10 @@ class CountingTable extends SimpleTable {
 
 class Scene {
   readonly table: CountingTable = new CountingTable();
-  readonly machine: KvMachine = new KvMachine({ table: this.table, history: { revisionsMax: 1_000_000, bytesMax: 1_000_000_000 } });
+  readonly machine: KvMachine = new KvMachine({
+    table: this.table,
+    history: { revisionsMax: 1_000_000, bytesMax: 1_000_000_000 },
+  });
 
   put(keys: readonly string[], value: Uint8Array = bytesOf("value")): void {
     for (const key of keys) apply(this.machine, (batch) => batch.put(bytesOf(key), value));

@@ -11,7 +11,14 @@ import { openPrivates } from "../test/open-privates.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { decodeWatchEvent } from "./event.ts";
-import { RESET_BYTES_MAX, RESUME_MS, REVISION_PART_EVENTS, WATCH_OUTPUT_BYTES, type WatchOutput, type WatchRequest } from "./hub.ts";
+import {
+  RESET_BYTES_MAX,
+  RESUME_MS,
+  REVISION_PART_EVENTS,
+  WATCH_OUTPUT_BYTES,
+  type WatchOutput,
+  type WatchRequest,
+} from "./hub.ts";
 
 function create(revisionsMax = 100): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history: { revisionsMax, bytesMax: 1_000_000_000 } });
@@ -223,7 +230,9 @@ test("watchers that keep reading get large revisions as a whole, even if these a
     while (!machine.maintain(1_000));
   }
   for (const [id, outputs] of told) {
-    const counts = deletions.map((deletion) => outputs.reduce((sum, { revision, count }) => sum + (revision === deletion ? count : 0), 0));
+    const counts = deletions.map((deletion) =>
+      outputs.reduce((sum, { revision, count }) => sum + (revision === deletion ? count : 0), 0),
+    );
     assert.deepEqual(counts, [keys, id === 3 ? 0 : keys], `watcher ${id}`);
     assert.ok(!outputs.some(({ kind }) => kind === "ended"));
   }
@@ -419,7 +428,9 @@ test("a watch from before the compact revision ends with COMPACTED, or begins wi
   watch(machine, 3, { fromRevision: 5 });
   const outputs = drain(machine);
   assert.deepEqual(
-    outputs.filter(({ id }) => id < 3).map(({ id, kind, reason, compactRevision, count }) => [id, kind, reason, compactRevision, count]),
+    outputs
+      .filter(({ id }) => id < 3)
+      .map(({ id, kind, reason, compactRevision, count }) => [id, kind, reason, compactRevision, count]),
     [
       [1, "ended", undefined, 4, 0],
       [2, "reset", "compacted", undefined, 1],
@@ -440,7 +451,10 @@ test("an event for an expired key has the cause expiry and the previous value", 
   apply(machine, () => undefined, 5);
   const [output] = drain(machine);
   const event = decodeWatchEvent(output!.bytes, 0);
-  assert.deepEqual([event.kind, event.cause, textOf(event.kv.key), textOf(event.prevKv!.value)], ["delete", "expiry", "a", "gone"]);
+  assert.deepEqual(
+    [event.kind, event.cause, textOf(event.kv.key), textOf(event.prevKv!.value)],
+    ["delete", "expiry", "a", "gone"],
+  );
   assert.equal(event.kv.modRevision, output!.revision);
 });
 
@@ -522,14 +536,16 @@ test("watches continue after a snapshot, with its history or with COMPACTED", ()
   assert.equal(leader.compactRevision, 6);
   const reading = readSnapshot(leader);
   const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) assert.equal(restoring.write(slice), undefined);
+  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000))
+    assert.equal(restoring.write(slice), undefined);
   const restored = restoring.finish({ index: 8, term: 1 });
   assert(restored instanceof KvMachine);
   rebaseHub(follower, restored);
   assert.equal(hubOf(restored), hubOf(follower));
   put(restored, "b");
   const outputs = drain(restored);
-  const of = (id: number): unknown[] => outputs.filter((output) => output.id === id).map(({ kind, revision }) => [kind, revision]);
+  const of = (id: number): unknown[] =>
+    outputs.filter((output) => output.id === id).map(({ kind, revision }) => [kind, revision]);
   assert.deepEqual(of(1), [["ended", 1]]);
   assert.deepEqual(of(2)[0], ["reset", 10]);
   assert.deepEqual(of(3), [
@@ -546,7 +562,8 @@ test("a revision that was being sent when a snapshot arrived continues from the 
   assert.deepEqual(hubOf(machine).pump(4), []);
   const reading = readSnapshot(machine);
   const restoring = new SnapshotRestoring({ table: createSimpleTable() });
-  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) assert.equal(restoring.write(slice), undefined);
+  for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000))
+    assert.equal(restoring.write(slice), undefined);
   const restored = restoring.finish({ index: machine.appliedIndex, term: 1 });
   assert(restored instanceof KvMachine);
   rebaseHub(machine, restored);

@@ -109,7 +109,8 @@ export class WatchHub {
       tell: (watcher, output) => {
         if (output.more) this.#amid.add(watcher);
         else if (this.#amid.size > 0) this.#amid.delete(watcher);
-        if (output.more || (this.#large.size > 0 && this.#large.has(output.revision))) this.#large.set(output.revision, this.#now);
+        if (output.more || (this.#large.size > 0 && this.#large.has(output.revision)))
+          this.#large.set(output.revision, this.#now);
         this.#tell(watcher, output);
       },
       onLate: (watcher) => this.#holdAmid(watcher),
@@ -488,7 +489,13 @@ export class WatchHub {
       return;
     }
     const { id } = watcher.request;
-    this.#tell(watcher, { ...EMPTY, id, kind: "ended", revision: watcher.next - 1, compactRevision: this.#machine.compactRevision });
+    this.#tell(watcher, {
+      ...EMPTY,
+      id,
+      kind: "ended",
+      revision: watcher.next - 1,
+      compactRevision: this.#machine.compactRevision,
+    });
     this.remove(id);
   }
 

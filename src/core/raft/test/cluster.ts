@@ -47,9 +47,18 @@ export function configurationOfLetters(lists: {
 }
 
 /** Makes a sealed entry with a text as its payload. */
-export function commandEntry(fields: { readonly index: number; readonly term: number; readonly clockMs?: number }, text = ""): Entry {
+export function commandEntry(
+  fields: { readonly index: number; readonly term: number; readonly clockMs?: number },
+  text = "",
+): Entry {
   const record = commandRecord(text);
-  return sealEntry(record, { index: fields.index, term: fields.term, clockMs: fields.clockMs ?? 0, kind: "command", featureLevel: 1 });
+  return sealEntry(record, {
+    index: fields.index,
+    term: fields.term,
+    clockMs: fields.clockMs ?? 0,
+    kind: "command",
+    featureLevel: 1,
+  });
 }
 
 export function commandRecord(text: string): Uint8Array {
@@ -134,7 +143,9 @@ export class TestDisk {
       firstIndex: this.firstIndex,
       lastIndex: this.lastIndex,
       terms,
-      configurationEntries: this.entries.filter(({ kind, index }) => kind === "configuration" && index > this.base.lastIncludedIndex),
+      configurationEntries: this.entries.filter(
+        ({ kind, index }) => kind === "configuration" && index > this.base.lastIncludedIndex,
+      ),
       tail: tailEntries === 0 ? [] : this.entries.slice(-tailEntries),
     };
   }
@@ -339,7 +350,8 @@ export class TestCluster {
 
   constructor(options: ClusterOptions) {
     this.options = options;
-    for (const letter of options.letters) this.add(letter, options.configuration ?? configurationOfLetters({ voters: options.letters }));
+    for (const letter of options.letters)
+      this.add(letter, options.configuration ?? configurationOfLetters({ voters: options.letters }));
   }
 
   /** Adds a member. Its log is empty behind the founding, unless `prepare` changes its disk. */

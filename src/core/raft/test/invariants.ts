@@ -47,7 +47,10 @@ export class Invariants {
   #electionSafety({ raft, letter }: TestMember): void {
     if (raft.role !== "leader") return;
     const known = this.#leaderOf.get(raft.term);
-    assert(known === undefined || known === raft.id, `Election Safety: ${letter} and ${letterOf(known ?? "")} lead term ${raft.term}`);
+    assert(
+      known === undefined || known === raft.id,
+      `Election Safety: ${letter} and ${letterOf(known ?? "")} lead term ${raft.term}`,
+    );
     if (known !== undefined) return;
     this.#leaderOf.set(raft.term, raft.id);
     for (let index = Math.max(1, raft.firstIndex); index < this.#committed.length; index++) {
@@ -114,7 +117,10 @@ export class Invariants {
         const disk = this.#cluster.members.get(letterOf(id))?.disk;
         return disk !== undefined && (disk.base.lastIncludedIndex >= index || disk.termAt(index) === term);
       });
-      assert(holders.length * 2 > half.length, `${index}/${term} is committed but on the disks of ${holders.map(letterOf).join("")} alone`);
+      assert(
+        holders.length * 2 > half.length,
+        `${index}/${term} is committed but on the disks of ${holders.map(letterOf).join("")} alone`,
+      );
     }
   }
 
@@ -146,7 +152,10 @@ export class Invariants {
           const [mine, theirs] = [entryOf(a, index), entryOf(b, index)];
           const same = mine.term === theirs.term;
           assert(agree || !same, `Log Matching: ${a.letter} and ${b.letter} agree at ${index} but not before`);
-          assert(!same || equal(mine.record, theirs.record), `Log Matching: ${a.letter} and ${b.letter} hold other bytes at ${index}`);
+          assert(
+            !same || equal(mine.record, theirs.record),
+            `Log Matching: ${a.letter} and ${b.letter} hold other bytes at ${index}`,
+          );
           agree = agree && same;
         }
       }

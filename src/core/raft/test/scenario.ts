@@ -135,7 +135,9 @@ class ScenarioRun {
         return;
       case "propose": {
         const entry = cluster.member(first).propose(rest.join(" "));
-        this.#out.push(entry === undefined ? `refused: ${cluster.member(first).raft.proposalRefusal()}` : `${entry.index}/${entry.term}`);
+        this.#out.push(
+          entry === undefined ? `refused: ${cluster.member(first).raft.proposalRefusal()}` : `${entry.index}/${entry.term}`,
+        );
         return;
       }
       case "read": {
@@ -230,7 +232,8 @@ class ScenarioRun {
 
   #noteState(member: TestMember): void {
     const { letter, raft } = member;
-    for (const { requestId, index } of member.reads.splice(0)) this.#out.push(`${letter}: read ${requestId} at ${index ?? "none"}`);
+    for (const { requestId, index } of member.reads.splice(0))
+      this.#out.push(`${letter}: read ${requestId} at ${index ?? "none"}`);
     const state = `${raft.role} of term ${raft.term}`;
     const before = this.#states.get(letter);
     this.#states.set(letter, state);
@@ -247,7 +250,8 @@ function describe({ raft, up, now }: TestMember): string {
 }
 
 function showConfiguration({ incoming, outgoing, learners, learnersNext }: Configuration): string {
-  const part = (name: string, ids: readonly string[]): string => (ids.length === 0 ? "" : ` ${name} ${ids.map(letterOf).join("")}`);
+  const part = (name: string, ids: readonly string[]): string =>
+    ids.length === 0 ? "" : ` ${name} ${ids.map(letterOf).join("")}`;
   const others = part("outgoing", outgoing) + part("learners", learners) + part("learnersNext", learnersNext);
   return `voters ${incoming.map(letterOf).join("")}${others}`;
 }
@@ -264,7 +268,9 @@ function show(message: Message): string {
     case "RequestVoteReply":
       return `${head} ${message.preVote ? "PreVoteReply" : "RequestVoteReply"} ${end} ${message.granted ? "granted" : "refused"}`;
     case "AppendEntries": {
-      const entries = message.entries.map(({ index, term, kind }) => `${index}/${term}${kind === "command" ? "" : `:${kind}`}`).join(" ");
+      const entries = message.entries
+        .map(({ index, term, kind }) => `${index}/${term}${kind === "command" ? "" : `:${kind}`}`)
+        .join(" ");
       return `${head} AppendEntries ${end} after ${message.prevLogIndex}/${message.prevLogTerm} [${entries}] commit ${message.commitIndex}`;
     }
     case "AppendEntriesReply": {

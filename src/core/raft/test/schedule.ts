@@ -113,7 +113,10 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
         pendingReads.delete(requestId);
         if (read === undefined || index === undefined) continue;
         answered++;
-        assert.ok(index >= read.committed, `a read of ${read.member.letter} was answered ${index} after ${read.committed} was committed`);
+        assert.ok(
+          index >= read.committed,
+          `a read of ${read.member.letter} was answered ${index} after ${read.committed} was committed`,
+        );
       }
     }
   };

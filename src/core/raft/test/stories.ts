@@ -7,13 +7,25 @@ import assert from "node:assert/strict";
 import type { MemberRecord } from "../configuration.ts";
 import type { Message } from "../message.ts";
 import type { Raft } from "../raft.ts";
-import { commandEntry, configurationOfLetters, idOf, letterOf, recordOf, TestCluster, type TestDisk, type TestMember } from "./cluster.ts";
+import {
+  commandEntry,
+  configurationOfLetters,
+  idOf,
+  letterOf,
+  recordOf,
+  TestCluster,
+  type TestDisk,
+  type TestMember,
+} from "./cluster.ts";
 import { Invariants } from "./invariants.ts";
 
 export type Story = (raft?: typeof Raft) => void;
 
 /** Prepares a disk that holds entries of these terms, from index 1 on. */
-export function diskOf(terms: readonly number[], vote: { readonly term: number; readonly votedFor?: string }): (disk: TestDisk) => void {
+export function diskOf(
+  terms: readonly number[],
+  vote: { readonly term: number; readonly votedFor?: string },
+): (disk: TestDisk) => void {
   return (disk) => {
     disk.vote = { term: vote.term, votedFor: vote.votedFor === undefined ? undefined : idOf(vote.votedFor) };
     disk.entries = terms.map((term, i) => commandEntry({ index: i + 1, term }, `${i + 1}/${term}`));
@@ -251,7 +263,9 @@ export const lateCompletion: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   const a = cluster.member("A");
   const append = (from: string, term: number, prevLogIndex: number, prevLogTerm: number, terms: readonly number[]): void => {
-    const entries = terms.map((entryTerm, i) => commandEntry({ index: prevLogIndex + 1 + i, term: entryTerm }, `${from}${entryTerm}`));
+    const entries = terms.map((entryTerm, i) =>
+      commandEntry({ index: prevLogIndex + 1 + i, term: entryTerm }, `${from}${entryTerm}`),
+    );
     a.step({ kind: "AppendEntries", from: idOf(from), to: a.id, term, prevLogIndex, prevLogTerm, commitIndex: 0, entries });
   };
   append("B", 2, 0, 0, [1, 2]);
@@ -287,7 +301,10 @@ export const acknowledgesWhatIsCovered: Story = (raft) => {
   a.step({ kind: "AppendEntries", from: idOf("B"), to: a.id, term: 1, prevLogIndex: 0, prevLogTerm: 0, commitIndex: 0, entries });
   a.persist();
   const [reply] = cluster.messages;
-  assert.ok(reply?.kind === "AppendEntriesReply" && reply.success && reply.index === 1, "only the entries in the message are acknowledged");
+  assert.ok(
+    reply?.kind === "AppendEntriesReply" && reply.success && reply.index === 1,
+    "only the entries in the message are acknowledged",
+  );
   assert.equal(a.raft.lastIndex, 3, "a repeated or delayed append removes nothing");
 };
 

@@ -9,7 +9,9 @@ import type { OpenRecordStore, RecordStore } from "../../../storage/records/reco
 const openJsonStore: OpenRecordStore<{ readonly file: string; readonly failsAt?: string }> = async (path, { file, failsAt }) => {
   mkdirSync(path, { recursive: true });
   const whole = join(path, file);
-  const records = new Map<string, string>(existsSync(whole) ? (JSON.parse(readFileSync(whole, "utf8")) as [string, string][]) : []);
+  const records = new Map<string, string>(
+    existsSync(whole) ? (JSON.parse(readFileSync(whole, "utf8")) as [string, string][]) : [],
+  );
   const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
   const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, "hex"));
   const meetFault = (operation: string): void => {

@@ -2,10 +2,24 @@
 import { createServer, type Http2Server, type ServerHttp2Session } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { create, createFileRegistry, type DescService } from "@bufbuild/protobuf";
-import { BytesValueSchema, file_google_protobuf_wrappers, FileDescriptorProtoSchema, type BytesValue } from "@bufbuild/protobuf/wkt";
+import {
+  BytesValueSchema,
+  file_google_protobuf_wrappers,
+  FileDescriptorProtoSchema,
+  type BytesValue,
+} from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, createClient, encodeBinaryHeader, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { compressionGzip, connectNodeAdapter, createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
-import { InteropError, Mailbox, METHODS, numberAt, numbers, type Implementation, type InteropDuplex, type InteropOptions } from "./peer.ts";
+import {
+  InteropError,
+  Mailbox,
+  METHODS,
+  numberAt,
+  numbers,
+  type Implementation,
+  type InteropDuplex,
+  type InteropOptions,
+} from "./peer.ts";
 
 const BYTES_VALUE = ".google.protobuf.BytesValue";
 
@@ -143,7 +157,10 @@ export const connectNode: Implementation = {
       ...(compress ? { sendCompression: compressionGzip } : {}),
     });
     // The service is made at run time, so its methods have no types.
-    const client = createClient(service, transport) as unknown as Record<string, (request: unknown, settings: CallSettings) => unknown>;
+    const client = createClient(service, transport) as unknown as Record<
+      string,
+      (request: unknown, settings: CallSettings) => unknown
+    >;
     const stream = (responses: AsyncIterable<BytesValue>, mailbox: Mailbox): void => {
       void (async () => {
         try {
@@ -166,7 +183,10 @@ export const connectNode: Implementation = {
         const controller = new AbortController();
         const mailbox = new Mailbox();
         stream(
-          client[localName(method)]!(message(request), { ...settingsOf(options), signal: controller.signal }) as AsyncIterable<BytesValue>,
+          client[localName(method)]!(message(request), {
+            ...settingsOf(options),
+            signal: controller.signal,
+          }) as AsyncIterable<BytesValue>,
           mailbox,
         );
         return { send() {}, end() {}, cancel: () => controller.abort(), next: () => mailbox.next() };
@@ -189,7 +209,10 @@ export const connectNode: Implementation = {
           for (let next = await outgoing.next(); next !== undefined; next = await outgoing.next()) yield message(next);
         };
         stream(
-          client[localName(method)]!(generate(), { ...settingsOf(options), signal: controller.signal }) as AsyncIterable<BytesValue>,
+          client[localName(method)]!(generate(), {
+            ...settingsOf(options),
+            signal: controller.signal,
+          }) as AsyncIterable<BytesValue>,
           incoming,
         );
         return {

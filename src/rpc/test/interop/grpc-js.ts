@@ -1,7 +1,16 @@
 /** The implementation @grpc/grpc-js. */
 import * as grpc from "@grpc/grpc-js";
 import { decodeBytesValue, encodeBytesValue } from "../methods.ts";
-import { InteropError, Mailbox, METHODS, numberAt, numbers, type Implementation, type InteropDuplex, type InteropOptions } from "./peer.ts";
+import {
+  InteropError,
+  Mailbox,
+  METHODS,
+  numberAt,
+  numbers,
+  type Implementation,
+  type InteropDuplex,
+  type InteropOptions,
+} from "./peer.ts";
 
 const encode = (message: Uint8Array): Buffer => Buffer.from(encodeBytesValue(message));
 const decode = (bytes: Buffer): Uint8Array => decodeBytesValue(bytes);
@@ -155,7 +164,9 @@ export const grpcJs: Implementation = {
           options?.signal?.addEventListener("abort", () => call.cancel());
         }),
       serverStream: (method, request, options) =>
-        duplexOf(client.makeServerStreamRequest(path(method), encode, decode, request, metadataOf(options), callOptionsOf(options))),
+        duplexOf(
+          client.makeServerStreamRequest(path(method), encode, decode, request, metadataOf(options), callOptionsOf(options)),
+        ),
       clientStream: (method, requests, options) =>
         new Promise((resolve, reject) => {
           const call = client.makeClientStreamRequest(

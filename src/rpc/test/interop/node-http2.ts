@@ -3,7 +3,16 @@ import * as http2 from "node:http2";
 import type { AddressInfo } from "node:net";
 import { gunzipSync, gzipSync } from "node:zlib";
 import { decodeBytesValue, encodeBytesValue } from "../methods.ts";
-import { InteropError, Mailbox, METHODS, numberAt, numbers, type Implementation, type InteropDuplex, type InteropOptions } from "./peer.ts";
+import {
+  InteropError,
+  Mailbox,
+  METHODS,
+  numberAt,
+  numbers,
+  type Implementation,
+  type InteropDuplex,
+  type InteropOptions,
+} from "./peer.ts";
 
 function wrap(message: Uint8Array, compress: boolean): Buffer {
   const bytes = compress ? gzipSync(encodeBytesValue(message)) : encodeBytesValue(message);
@@ -64,7 +73,12 @@ class Handling {
   fail(code: number, message: string): void {
     if (this.#isCancelled) return;
     this.#stream.respond(
-      { ":status": 200, "content-type": "application/grpc", "grpc-status": String(code), "grpc-message": encodeURIComponent(message) },
+      {
+        ":status": 200,
+        "content-type": "application/grpc",
+        "grpc-status": String(code),
+        "grpc-message": encodeURIComponent(message),
+      },
       { endStream: true },
     );
   }

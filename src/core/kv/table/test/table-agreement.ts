@@ -10,7 +10,13 @@ import type { KeyInterval } from "../../../bytes.ts";
 import { compareKeys, createSimpleTable } from "../../test/simple-table.ts";
 
 type Step =
-  | { readonly kind: "put"; readonly key: number; readonly value: number; readonly lease: boolean; readonly sameRevision: boolean }
+  | {
+      readonly kind: "put";
+      readonly key: number;
+      readonly value: number;
+      readonly lease: boolean;
+      readonly sameRevision: boolean;
+    }
   | { readonly kind: "delete"; readonly key: number; readonly cause: DeletionCause; readonly sameRevision: boolean }
   | { readonly kind: "compact"; readonly back: number; readonly recordsMax: number }
   | { readonly kind: "cursor"; readonly interval: readonly [number, number]; readonly ascending: boolean; readonly live: boolean }
@@ -33,7 +39,10 @@ export interface AgreementOptions {
 /** Throws the error of fast-check if a table disagrees. */
 export function checkAgreement(options: AgreementOptions): void {
   const place = fc.nat(options.keys.length - 1);
-  const interval = fc.tuple(fc.integer({ min: -1, max: options.keys.length - 1 }), fc.integer({ min: -1, max: options.keys.length - 1 }));
+  const interval = fc.tuple(
+    fc.integer({ min: -1, max: options.keys.length - 1 }),
+    fc.integer({ min: -1, max: options.keys.length - 1 }),
+  );
   const cause = fc.constantFrom<DeletionCause>("request", "expiry", "revocation");
   const back = fc.nat(30);
   const step: fc.Arbitrary<Step> = fc.oneof(
@@ -49,8 +58,14 @@ export function checkAgreement(options: AgreementOptions): void {
     },
     { weight: 5, arbitrary: fc.record({ kind: fc.constant("delete" as const), key: place, cause, sameRevision: fc.boolean() }) },
     { weight: 3, arbitrary: fc.record({ kind: fc.constant("compact" as const), back, recordsMax: fc.nat(20) }) },
-    { weight: 1, arbitrary: fc.record({ kind: fc.constant("cursor" as const), interval, ascending: fc.boolean(), live: fc.boolean() }) },
-    { weight: 3, arbitrary: fc.record({ kind: fc.constant("next" as const), cursor: fc.nat(7), times: fc.integer({ min: 1, max: 5 }) }) },
+    {
+      weight: 1,
+      arbitrary: fc.record({ kind: fc.constant("cursor" as const), interval, ascending: fc.boolean(), live: fc.boolean() }),
+    },
+    {
+      weight: 3,
+      arbitrary: fc.record({ kind: fc.constant("next" as const), cursor: fc.nat(7), times: fc.integer({ min: 1, max: 5 }) }),
+    },
     { weight: 1, arbitrary: fc.record({ kind: fc.constant("count" as const), interval }) },
     { weight: 1, arbitrary: fc.record({ kind: fc.constant("seek" as const), back }) },
   );
