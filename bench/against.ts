@@ -1,8 +1,8 @@
 /**
  * Compares this build with built checkouts of other commits. All get the same loads from the same
  * programs. They take turns in short slices, so that a change in the machine's speed hits all
- * alike. Two processes of one build also differ by some percent, so each cluster is started anew
- * several times.
+ * alike. Two processes of one build also differ by some percent, so each cluster is started
+ * twice.
  */
 import { cpSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -21,10 +21,11 @@ interface Comparison {
   readonly loads: Loads;
 }
 
-const SLICE = { operation: "put", clients: 100, keys: 100_000, seconds: 0.25 } as const;
-const SLICES = 6;
-const STARTS = 3;
-const WARM_SECONDS = 4;
+const SLICE = { operation: "put", clients: 100, keys: 100_000, seconds: 0.2 } as const;
+const SLICES = 9;
+const STARTS = 2;
+/** V8 needs this long to compile the code of three nodes on two cores. */
+const WARM_SECONDS = 12;
 
 const WRITES: Loads = { "write, 1 client": { clients: 1 }, "write, 100 clients": {}, "write, 1,000 clients": { clients: 1_000 } };
 const OTHERS: Loads = {
@@ -42,13 +43,11 @@ const WATCHED: Loads = {
 
 const COMPARISONS: Readonly<Record<string, Comparison>> = {
   writes: { nodes: 3, mode: "durable", loads: WRITES },
-  three: { nodes: 3, mode: "durable", loads: { ...OTHERS, "transaction, 100 clients": { operation: "txn" } } },
-  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...OTHERS } },
-  watch: { nodes: 3, mode: "durable", loads: WATCHED },
+  three: { nodes: 3, mode: "durable", loads: { ...OTHERS, "transaction, 100 clients": { operation: "txn" }, ...WATCHED } },
+  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...OTHERS, "write, beside backups": { backups: true } } },
   relaxed: { nodes: 3, mode: "relaxed", loads: WRITES },
   slow: { nodes: 3, mode: "slow", loads: WRITES },
   store: { nodes: 3, mode: "memory", loads: { "write, 100 clients": {} } },
-  backup: { nodes: 1, mode: "durable", loads: { "write, beside backups": { backups: true } } },
 };
 
 /** Returns the parts of the comparison by their names. */
@@ -81,9 +80,9 @@ async function compare(
   for (let start = 0; start < (quick ? 1 : STARTS); start += 1) {
     const clusters: Members[] = [];
     for (const home of homes) clusters.push(await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }));
-    await inTurns(clusters, { seconds: WARM_SECONDS }, start);
+    await inTurns(clusters, { seconds: (WARM_SECONDS * nodes) / 3 }, start);
     for (const { load, rounds } of rows) {
-      await inTurns(clusters, { ...load, seconds: 2 * SLICE.seconds }, start);
+      await inTurns(clusters, { ...load, seconds: 5 * SLICE.seconds }, start);
       for (let slice = 0; slice < SLICES; slice += 1) rounds.push(await inTurns(clusters, load, slice));
     }
     await Promise.all(clusters.map((cluster) => cluster.close()));
