@@ -57,6 +57,7 @@ export function bundle(root) {
     });
     for (const [output, { inputs }] of Object.entries(metafile.outputs))
       appendFileSync(path.join(root, output), licenses(root, inputs));
+    for (const name of ["worker", "disk-worker"]) tune(path.join(root, `dist/${name}.mjs`), common, buildSync);
     // All entries share one bundle, because a program may open something with one entry and pass it
     // to another. Each entry runs when it is first used.
     const parts = Object.entries(entries).map(([name, file]) => `get ${name}() { return require("${file}"); }`);
@@ -79,6 +80,25 @@ export function bundle(root) {
   }
   rmSync(path.join(root, "dist/.workers.tsbuildinfo"), { force: true });
   return undefined;
+}
+
+/**
+ * Rewrites the bundle of a busy thread so that V8 can inline its small functions.
+ *
+ * esbuild turns each constant of a module into a variable, which V8 must load at every use. They
+ * become constants again. Each call of a private method checks the class of its object. No user gets
+ * these objects, so the members become plain ones whose names begin with "$".
+ */
+function tune(file, common, buildSync) {
+  const code = readFileSync(file, "utf8");
+  // A class and its parent may have private members of one name, which would now be the same.
+  if (/\bclass (\w+ )?extends (?!Error\b)/.test(code)) throw new Error(`${file} has a class with a parent: see tune()`);
+  const contents = code
+    .replaceAll(/^var (?=\w+ = )/gm, "const ")
+    .replaceAll(/(?<=[\w)\]?]\.|^ {2}(?:static |async |get |set |\*)*)#(?=[a-zA-Z])/gm, "$");
+  // This throws if a variable was no constant, or if a private member was missed.
+  buildSync({ ...common, stdin: { contents }, format: "esm", write: false });
+  writeFileSync(file, contents);
 }
 
 /**

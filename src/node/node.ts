@@ -303,37 +303,37 @@ export class Node {
   #createContext(bootId: number): NodeContext {
     // oxlint-disable-next-line no-this-alias, typescript/no-this-alias -- the getters below have a `this` of their own
     const node = this;
-    return {
-      environment: node.#environment,
-      options: node.#options,
-      storage: node.#storage,
-      bootId,
+    const later = (run: () => void): void => this.#later(run);
+    // An object literal with getters would be a dictionary for V8, and each turn reads it often.
+    return new (class implements NodeContext {
+      readonly environment = node.#environment;
+      readonly options = node.#options;
+      readonly storage = node.#storage;
+      readonly bootId = bootId;
+      readonly post: NodeContext["post"] = (message) => void node.#outbox.push(node.#links.explain(message));
+      readonly send: NodeContext["send"] = (to, lane, frame) => node.#transport?.send(to, lane, frame) ?? false;
+      readonly wake = () => node.#wake();
+      readonly later = later;
+      readonly fail = (error: EngineError) => node.#fail(error);
       get state() {
         return node.#state;
-      },
+      }
       get identity() {
         return node.#identity;
-      },
+      }
       get phase() {
         return node.#phase;
-      },
+      }
       get failure() {
         return node.#failure;
-      },
+      }
       get raft() {
         return node.#raft;
-      },
+      }
       get transport() {
         return node.#transport;
-      },
-      post: (message) => {
-        node.#outbox.push(node.#links.explain(message));
-      },
-      send: (to, lane, frame) => node.#transport?.send(to, lane, frame) ?? false,
-      wake: () => node.#wake(),
-      later: (run) => node.#later(run),
-      fail: (error) => node.#fail(error),
-    };
+      }
+    })();
   }
 
   /**

@@ -495,7 +495,7 @@ class Batch {
     const valueAt = at + NUMBER_KEY_LENGTH;
     if (cause === undefined) {
       part[valueAt] = TAG_PUT;
-      packKv(part, view, valueAt + 1, table, ref);
+      packKv(view, valueAt + 1, table, ref);
     } else {
       view.setUint32(valueAt, TAG_DELETE | (CAUSES.indexOf(cause) << 8), true);
       view.setFloat64(valueAt + 4, table.revision(ref), true);

@@ -7,7 +7,7 @@
  * In a deletion, createRevision and version are 0, and modRevision is the revision of the
  * deletion.
  */
-import { copyBytes, type ByteWriter } from "../../bytes.ts";
+import type { ByteWriter } from "../../bytes.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "./lease-id.ts";
 import type { RecordRef, Table } from "./table.ts";
 
@@ -60,8 +60,8 @@ export function writeUnpackedKv(writer: ByteWriter, kv: Omit<UnpackedKv, "next">
   writer.raw(kv.value);
 }
 
-/** Packs a record into bytes that have room for it at `at`. `view` must cover the same bytes. */
-export function packKv(bytes: Uint8Array, view: DataView, at: number, table: Table, ref: RecordRef): void {
+/** Packs a record into bytes that have room for it at `at`. */
+export function packKv(view: DataView, at: number, table: Table, ref: RecordRef): void {
   const lease = table.lease(ref);
   const padded = lease === undefined ? undefined : canonicalLease(lease);
   view.setFloat64(at, table.createRevision(ref), true);
@@ -71,9 +71,7 @@ export function packKv(bytes: Uint8Array, view: DataView, at: number, table: Tab
   view.setUint32(at + 28, padded === undefined ? 0 : leaseLow(padded), true);
   view.setUint32(at + 32, table.keyBytes(ref), true);
   view.setUint32(at + 36, table.valueBytes(ref), true);
-  const valueAt = at + KV_HEADER_BYTES + table.keyBytes(ref);
-  copyBytes(table.key(ref), bytes, at + KV_HEADER_BYTES);
-  copyBytes(table.value(ref), bytes, valueAt);
+  table.copyKeyAndValue(ref, view, at + KV_HEADER_BYTES);
 }
 
 /**

@@ -16,6 +16,7 @@
  * One thread writes. SharedTableReader reads in other threads. shared-control.ts explains how they
  * are kept in order.
  */
+import { copyFromSlab, copyIntoSlab } from "./word-copy.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
 import { assert } from "../../assert.ts";
 import type { DeletionCause, RecordRef, Table, TableCursor } from "./table.ts";
@@ -261,6 +262,16 @@ export class PackedTable implements Table {
     return this.#slabs.bytes[ref >>> SLAB_UNITS_LOG2]!.subarray(from, from + (word & VALUE_BYTES_MASK));
   }
 
+  copyKeyAndValue(ref: RecordRef, to: DataView, at: number): void {
+    const { words } = this.#slabs;
+    const key = this.#word(ref, RECORD_KEY);
+    const keyBytes = this.#word(key, KEY_BYTES);
+    copyFromSlab(words[key >>> SLAB_UNITS_LOG2]!, (key & SLAB_UNITS_MASK) * 2 + KEY_HEADER_BYTES / 4, keyBytes, to, at);
+    const word = this.#word(ref, RECORD_VALUE_BYTES);
+    const from = (ref & SLAB_UNITS_MASK) * 8 + RECORD_HEADER_BYTES + ((word & FLAG_LEASE) === 0 ? 0 : LEASE_BYTES);
+    copyFromSlab(words[ref >>> SLAB_UNITS_LOG2]!, from >>> 2, word & VALUE_BYTES_MASK, to, at + keyBytes);
+  }
+
   keyBytes(ref: RecordRef): number {
     return this.#word(this.#word(ref, RECORD_KEY), KEY_BYTES);
   }
@@ -403,7 +414,7 @@ export class PackedTable implements Table {
       words[at + RECORD_LEASE_HIGH] = Number.parseInt(lease.slice(0, 8), 16);
       words[at + RECORD_LEASE_LOW] = Number.parseInt(lease.slice(8), 16);
     }
-    copy(value, this.#slabs.bytes[slab]!, at * 4 + header);
+    copyIntoSlab(value, words, this.#slabs.bytes[slab]!, at + (header >>> 2));
     return ref;
   }
 
@@ -416,7 +427,7 @@ export class PackedTable implements Table {
     words[at + KEY_HEAD] = record;
     words[at + KEY_HASH] = hash;
     words[at + KEY_BYTES] = key.length;
-    copy(key, this.#slabs.bytes[slab]!, at * 4 + KEY_HEADER_BYTES);
+    copyIntoSlab(key, words, this.#slabs.bytes[slab]!, at + KEY_HEADER_BYTES / 4);
     this.#setWord(record, RECORD_KEY, ref);
     this.#index.insert(ref, hash);
     if (this.#index.retired) this.#reclaim();
@@ -513,13 +524,4 @@ export class PackedTable implements Table {
     this.#unlinkedCount = 0;
     this.#index.reclaim();
   }
-}
-
-/** Copies with a loop if there are at most 48 bytes, because TypedArray.set has a fixed cost. */
-function copy(from: Uint8Array, to: Uint8Array, at: number): void {
-  if (from.length > 48) {
-    to.set(from, at);
-    return;
-  }
-  for (let i = 0; i < from.length; i++) to[at + i] = from[i]!;
 }

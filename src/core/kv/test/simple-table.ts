@@ -148,6 +148,10 @@ export class SimpleTable implements Table {
     return this.at(ref).key.slice();
   }
 
+  copyKeyAndValue(ref: RecordRef, to: DataView, at: number): void {
+    new Uint8Array(to.buffer, to.byteOffset + at).set([...this.key(ref), ...this.value(ref)]);
+  }
+
   value(ref: RecordRef): Uint8Array {
     return this.at(ref).value.slice();
   }
