@@ -148,7 +148,7 @@ test("commands are read back, and applied with the results of the page", () => {
 });
 
 test("the codes of refusals are those of the page", () => {
-  const listed = /^Refusals: (.+?)\./m.exec(page)?.[1]?.split(", ");
+  const listed = /^Refusals: (.+?)\./ms.exec(page)?.[1]?.replaceAll("\n", " ").split(", ");
   assert.deepEqual(
     listed,
     REFUSALS.map((code, at) => `${at + 1} ${code}`),

@@ -110,7 +110,7 @@ test("client-crl-file keeps revoked clients out, and is read again", SOON, async
   await isKept();
   authority.write("crl.der", "nonsense");
   program.child.kill("SIGHUP");
-  await program.said(/tls\.crl: .*certificates stay as they were/);
+  await program.said(/client-crl-file: .*certificates stay as they were/);
   await isKept();
 });
 

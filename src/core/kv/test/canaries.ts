@@ -447,7 +447,9 @@ export const CANARIES: readonly Canary[] = [
         const { phase } = run as { readonly phase: string };
         const left = original(run, budget);
         const { frames, isDone } = run as { readonly frames: { at: number }[]; readonly isDone: boolean };
-        if (phase === "run" && !isDone && frames.length === 1) frames[0]!.at = Math.max(0, frames[0]!.at - 1);
+        // Each transaction goes back only once. Otherwise one with short slices would never end.
+        if (phase === "run" && !isDone && frames.length === 1 && !("hasRepeated" in frames[0]!))
+          Object.assign(frames[0]!, { at: Math.max(0, frames[0]!.at - 1), hasRepeated: true });
         return left;
       }),
   },
