@@ -84,7 +84,7 @@ export class EngineStatus {
         self: status.leader === status.memberId,
       });
     }
-    if (before.members.featureLevel < status.members.featureLevel)
+    if (before.members.index > 0 && before.members.featureLevel < status.members.featureLevel)
       this.log("info", "the feature level has risen", { featureLevel: status.members.featureLevel });
     if (before.members.index !== status.members.index) {
       this.members.set(membersOf(status.members));
