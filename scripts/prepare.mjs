@@ -115,8 +115,22 @@ export function build() {
   return problem === undefined;
 }
 
+/** These tests run processes, but have no tight time limits. So they need not run alone. */
+const PATIENT = [
+  "cli/commands/certs",
+  "cli/commands/recover",
+  "cli/commands/serve.process",
+  "cli/config/",
+  "client/certificates/",
+  "end-to-end/bundlers",
+  "end-to-end/chaos/chaos",
+  "end-to-end/cluster",
+  "end-to-end/toolchains",
+  "end-to-end/upgrade",
+].map((start) => path.join(root, "dist", start));
+
 /**
- * Returns the compiled tests in three groups. Tests that run real processes measure times, so
+ * Returns the compiled tests in three groups. Most tests with real processes measure times, so
  * nothing may take the processors from them. Simulations run in virtual time, so it does not matter
  * how slowly they run.
  */
@@ -128,7 +142,8 @@ export function testFiles(filters) {
   const groups = { ordinary: [], process: [], simulated: [] };
   for (const file of files) {
     const isSimulated = path.basename(file).startsWith("simulation.");
-    groups[file.endsWith(".process.test.js") ? "process" : isSimulated ? "simulated" : "ordinary"].push(file);
+    const runsAlone = file.endsWith(".process.test.js") && !PATIENT.some((start) => file.startsWith(start));
+    groups[runsAlone ? "process" : isSimulated ? "simulated" : "ordinary"].push(file);
   }
   return groups;
 }
