@@ -142,7 +142,7 @@ export async function joiningNodes({ directoryPrefix, quick, goals }: Setting): 
  * Gives a follower an empty disk, so that it gets everything as a snapshot. Measures how long that
  * takes, and how many writes there are meanwhile.
  */
-export async function besideSnapshot({ directoryPrefix, quick, goals }: Setting): Promise<void> {
+export async function besideSnapshot({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const megabytes = quick ? 100 : 1_000;
   const valueBytes = 10_000;
   const cluster = await createMembers({
@@ -177,6 +177,7 @@ export async function besideSnapshot({ directoryPrefix, quick, goals }: Setting)
   await cluster.close();
   const name = `a follower gets a snapshot of ${megabytes.toLocaleString("en")} MB`;
   const ratios = beside.map((perSecond) => perSecond / median(without));
+  print(`\nWrites while ${name}, of those before, round by round: ${ratios.map((ratio) => ratio.toFixed(2)).join(" ")}`);
   goals.push(summarize(`${name}: writes meanwhile, of those without`, ratios, { unit: "x", required: 0.7, bound: "least" }));
   goals.push(summarize(`${name}: until it votes`, [tookMs], { unit: "ms", required: 60_000, bound: "most" }));
 }

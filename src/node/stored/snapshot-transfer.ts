@@ -19,6 +19,7 @@ import {
   type SnapshotAckFrame,
   type SnapshotBeginFrame,
 } from "../frames/peer-frames.ts";
+import { SnapshotPace } from "./snapshot-pace.ts";
 import type { StateStream } from "./state-stream.ts";
 
 /** The greatest number of bytes that are sent and not acknowledged yet. */
@@ -38,6 +39,7 @@ export interface SnapshotSenderOptions {
 
 export class SnapshotSender {
   readonly #options: SnapshotSenderOptions;
+  readonly #pace = new SnapshotPace();
   #sent = 0;
   #acked = 0;
   #begun = false;
@@ -68,8 +70,9 @@ export class SnapshotSender {
 
   /**
    * Runs once in each turn of the node. Returns the time at which it must run again at the latest.
+   * `lastIndex` is that of the log, and shows whether clients write.
    */
-  poll(now: number): number {
+  poll(now: number, lastIndex = 0): number {
     if (this.#done) return Number.POSITIVE_INFINITY;
     const { stallMs, giveUpMs, stream } = this.#options;
     if (now - this.#progressAt > giveUpMs) {
@@ -83,13 +86,15 @@ export class SnapshotSender {
       const { term, transfer } = this.#options;
       this.#begun = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
     }
+    const paceAt = this.#pace.advance(now, lastIndex, this.#sent);
     if (this.#begun) this.#pump();
-    return this.#retryAt;
+    return Math.min(this.#retryAt, paceAt);
   }
 
   #pump(): void {
     const { stream, transfer } = this.#options;
     if (this.#reading || this.#endSent || this.#sent - this.#acked >= WINDOW_BYTES) return;
+    if (this.#sent >= this.#pace.allowedBytes) return;
     this.#reading = true;
     const offset = this.#sent;
     stream.read(offset).then(

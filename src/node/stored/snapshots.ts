@@ -217,7 +217,7 @@ export class Snapshots implements TurnPart {
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader") this.#stopSending();
     this.#sendAt = Number.POSITIVE_INFINITY;
-    for (const sender of this.#senders.values()) this.#sendAt = Math.min(this.#sendAt, sender.poll(now));
+    for (const sender of this.#senders.values()) this.#sendAt = Math.min(this.#sendAt, sender.poll(now, raft.lastIndex));
     for (const id of this.#waiting) {
       if (!this.#mustWait(id, now)) {
         this.#waiting.delete(id);

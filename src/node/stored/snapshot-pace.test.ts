@@ -1,0 +1,21 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { SnapshotPace } from "./snapshot-pace.ts";
+
+/** Returns how many seconds a stream takes whose link carries 250 MB a second. */
+function secondsFor(bytes: number, lastIndexAt: (now: number) => number): number {
+  const pace = new SnapshotPace();
+  let now = 0;
+  for (let sent = 0; sent < bytes; now++) {
+    pace.advance(now, lastIndexAt(now), sent);
+    if (sent < pace.allowedBytes) sent += 250_000;
+  }
+  return now / 1_000;
+}
+
+test("only a large snapshot is slowed down, and only while the log grows", () => {
+  const [idle, busy] = [(): number => 7, (now: number): number => now];
+  assert.equal(secondsFor(1e9, idle), 4);
+  assert.equal(secondsFor(50e6, busy), 0.2);
+  assert.equal(Math.round(secondsFor(1e9, busy)), 29);
+});
