@@ -158,6 +158,11 @@ export class ByteWriter {
     this.length += bytes.length;
   }
 
+  /** A view of the whole buffer. It is valid until the buffer grows. */
+  get view(): DataView {
+    return this.#view;
+  }
+
   setU8(at: number, value: number): void {
     this.#buffer[at] = value;
   }

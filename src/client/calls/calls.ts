@@ -478,6 +478,7 @@ export class Calls {
             }
           }
         }
+        forget(waiters);
       },
     });
     this.#outbox.push({ kind: "write", call, record: batch.finish(), commands: waiters.length, timeoutMs, isUrgent });
@@ -490,7 +491,7 @@ export class Calls {
     if (reads.waiters.length > 0) this.#sendReads(reads.waiters, reads.batch.finish(), reads);
   }
 
-  #sendReads(waiters: readonly ReadWaiter[], reads: Uint8Array, options: Freshness): void {
+  #sendReads(waiters: ReadWaiter[], reads: Uint8Array, options: Freshness): void {
     const call = this.#nextCall++;
     const count = waiters.length;
     this.#addBatch(call, options.timeoutMs, count, {
@@ -513,6 +514,7 @@ export class Calls {
             }
           }
         }
+        forget(waiters);
         if (left.length === 0) return;
         // The values are large. The node has sent as many as this thread has room for, and the
         // others are asked for again.
@@ -582,6 +584,14 @@ export class Calls {
     }
     if (this.#calls.size > 0) this.#armSweep();
   }
+}
+
+/**
+ * Empties the list of a batch that is answered. After a burst of calls, V8 may put new batches into
+ * its old generation. A dead batch there would keep all its answers alive until a full collection.
+ */
+function forget(waiters: unknown[]): void {
+  waiters.length = 0;
 }
 
 /**

@@ -126,6 +126,8 @@ export class KvMachine {
   #wantedHistory: () => number = () => Number.POSITIVE_INFINITY;
   readonly #commands: CommandReader = new CommandReader();
   readonly #resultWriter: ResultWriter = new ResultWriter();
+  /** This writer begins each answer to point reads with the size of the last one. */
+  readonly #answerWriter = new ByteWriter();
   #currentRevision = 1;
   #publishedRevision = 0;
   #freed: number;
@@ -872,7 +874,7 @@ export class KvMachine {
   ): Uint8Array<ArrayBuffer> {
     const { table } = this;
     const { revision, bytesMax } = options;
-    const writer = new ByteWriter(4_096);
+    const writer = this.#answerWriter;
     writer.f64(revision);
     const reader = new ReadReader(reads);
     for (let left = Math.min(count, READS_MAX); left > 0; left--) {

@@ -25,26 +25,12 @@ export interface UnpackedKv {
   readonly next: number;
 }
 
-const NOTHING = new Uint8Array(0);
-
 /** Packs a record. With `keysOnly`, the value is left empty. */
 export function writeKv(writer: ByteWriter, table: Table, ref: RecordRef, keysOnly: boolean): void {
-  const key = table.key(ref);
-  const value = keysOnly ? NOTHING : table.value(ref);
-  const lease = table.lease(ref);
-  const padded = lease === undefined ? undefined : canonicalLease(lease);
-  const at = writer.length;
-  writer.reserve(KV_HEADER_BYTES + key.length + value.length);
-  writer.length = at + KV_HEADER_BYTES;
-  writer.setF64(at, table.createRevision(ref));
-  writer.setF64(at + 8, table.revision(ref));
-  writer.setF64(at + 16, table.version(ref));
-  writer.setU32(at + 24, padded === undefined ? 0 : leaseHigh(padded));
-  writer.setU32(at + 28, padded === undefined ? 0 : leaseLow(padded));
-  writer.setU32(at + 32, key.length);
-  writer.setU32(at + 36, value.length);
-  writer.raw(key);
-  writer.raw(value);
+  const bytes = KV_HEADER_BYTES + table.keyBytes(ref) + (keysOnly ? 0 : table.valueBytes(ref));
+  writer.reserve(bytes);
+  packKv(writer.view, writer.length, table, ref, keysOnly);
+  writer.length += bytes;
 }
 
 /** Packs a key-value that is in no table. Its lease has all 16 digits. */
@@ -61,7 +47,7 @@ export function writeUnpackedKv(writer: ByteWriter, kv: Omit<UnpackedKv, "next">
 }
 
 /** Packs a record into bytes that have room for it at `at`. */
-export function packKv(view: DataView, at: number, table: Table, ref: RecordRef): void {
+export function packKv(view: DataView, at: number, table: Table, ref: RecordRef, keysOnly = false): void {
   const lease = table.lease(ref);
   const padded = lease === undefined ? undefined : canonicalLease(lease);
   view.setFloat64(at, table.createRevision(ref), true);
@@ -70,8 +56,8 @@ export function packKv(view: DataView, at: number, table: Table, ref: RecordRef)
   view.setUint32(at + 24, padded === undefined ? 0 : leaseHigh(padded), true);
   view.setUint32(at + 28, padded === undefined ? 0 : leaseLow(padded), true);
   view.setUint32(at + 32, table.keyBytes(ref), true);
-  view.setUint32(at + 36, table.valueBytes(ref), true);
-  table.copyKeyAndValue(ref, view, at + KV_HEADER_BYTES);
+  view.setUint32(at + 36, keysOnly ? 0 : table.valueBytes(ref), true);
+  table.copyKeyAndValue(ref, view, at + KV_HEADER_BYTES, keysOnly);
 }
 
 /**

@@ -262,11 +262,12 @@ export class PackedTable implements Table {
     return this.#slabs.bytes[ref >>> SLAB_UNITS_LOG2]!.subarray(from, from + (word & VALUE_BYTES_MASK));
   }
 
-  copyKeyAndValue(ref: RecordRef, to: DataView, at: number): void {
+  copyKeyAndValue(ref: RecordRef, to: DataView, at: number, keysOnly: boolean): void {
     const { words } = this.#slabs;
     const key = this.#word(ref, RECORD_KEY);
     const keyBytes = this.#word(key, KEY_BYTES);
     copyFromSlab(words[key >>> SLAB_UNITS_LOG2]!, (key & SLAB_UNITS_MASK) * 2 + KEY_HEADER_BYTES / 4, keyBytes, to, at);
+    if (keysOnly) return;
     const word = this.#word(ref, RECORD_VALUE_BYTES);
     const from = (ref & SLAB_UNITS_MASK) * 8 + RECORD_HEADER_BYTES + ((word & FLAG_LEASE) === 0 ? 0 : LEASE_BYTES);
     copyFromSlab(words[ref >>> SLAB_UNITS_LOG2]!, from >>> 2, word & VALUE_BYTES_MASK, to, at + keyBytes);

@@ -79,7 +79,7 @@ export interface Table {
   key(ref: RecordRef): Uint8Array;
   value(ref: RecordRef): Uint8Array;
   /** Writes the key, and the value right behind it. That is faster than two views. */
-  copyKeyAndValue(ref: RecordRef, to: DataView, at: number): void;
+  copyKeyAndValue(ref: RecordRef, to: DataView, at: number, keysOnly: boolean): void;
   /** Return the lengths of key and value without making a view. */
   keyBytes(ref: RecordRef): number;
   valueBytes(ref: RecordRef): number;

@@ -148,8 +148,10 @@ export class SimpleTable implements Table {
     return this.at(ref).key.slice();
   }
 
-  copyKeyAndValue(ref: RecordRef, to: DataView, at: number): void {
-    new Uint8Array(to.buffer, to.byteOffset + at).set([...this.key(ref), ...this.value(ref)]);
+  copyKeyAndValue(ref: RecordRef, to: DataView, at: number, keysOnly: boolean): void {
+    const bytes = new Uint8Array(to.buffer, to.byteOffset + at);
+    bytes.set(this.key(ref));
+    if (!keysOnly) bytes.set(this.value(ref), this.keyBytes(ref));
   }
 
   value(ref: RecordRef): Uint8Array {
