@@ -21,7 +21,7 @@ export interface HoldingOptions {
 /** `signal` and `timeoutMs` concern only the waiting. They have no effect on a lock that is held. */
 export interface LockOptions extends HoldingOptions, CallOptions {}
 
-/** What everybody has who works under a lock. You can take its members apart. */
+/** Everybody who works under a lock gets this. You can take its members apart. */
 export interface HeldContext extends Pick<Held, "signal" | "remainingMs" | "throwIfLost"> {
   /**
    * The revision at which the holder's key was created. Each holder of a name has a higher token
@@ -50,7 +50,7 @@ export interface Lock extends Held, HeldContext {
 }
 
 export interface CampaignOptions extends LockOptions {
-  /** What observers see while this candidate leads. The default is `owner`. */
+  /** Observers see this value while this candidate leads. The default is `owner`. */
   readonly value?: Value | undefined;
 }
 

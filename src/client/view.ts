@@ -6,7 +6,7 @@ import type { WatchBatch } from "./watch.ts";
 export type ViewChange = Exclude<WatchBatch, { readonly kind: "progress" }>;
 
 /**
- * What the views of keys and of documents have in common. A view holds exactly what the store held
+ * The views of keys and of documents share these calls. A view holds exactly what the store held
  * at `revision`. A loop over it goes in the order of the keys' bytes, and stays at the revision at
  * which it began. A view that is cut off or closed keeps its last state.
  */

@@ -41,7 +41,7 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
   return new Promise((resolve) => void new RemotePort(settings, host, resolve));
 }
 
-/** What the engine's client takes for its node. */
+/** The engine's client takes this for its node. */
 class RemotePort implements NodePort, RouterListener {
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;

@@ -1,5 +1,6 @@
 /**
- * What both ends of the protocol of connect() agree on (proto/d_engine_remote.proto): its bounds,
+ * Both ends of the protocol of connect() share this file (proto/d_engine_remote.proto). It has the
+ * bounds,
  * and the answers. They are the messages that a node sends to the callers in its own process.
  */
 import type { CallId, FromNode, NodeStatus, Watched } from "../../node/context/boundary.ts";

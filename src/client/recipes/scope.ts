@@ -1,4 +1,4 @@
-/** What the recipes of one client are built on, and the list of what they have made for it. */
+/** A scope gives the recipes their client and their clock, and closes what they have made. */
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";

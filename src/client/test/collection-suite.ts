@@ -1,4 +1,4 @@
-/** What every client promises about collections, with three real libraries of schemas. */
+/** Tests the promises about collections, with three real libraries of schemas. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";

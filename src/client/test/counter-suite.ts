@@ -1,5 +1,5 @@
 /**
- * What every client promises about counters and times to live in transactions. Etcd has neither.
+ * Tests the promises about counters and times to live in transactions. Etcd has neither.
  */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";

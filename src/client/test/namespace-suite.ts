@@ -1,4 +1,4 @@
-/** What every client promises about its namespaces. */
+/** Tests the promises about its namespaces. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";

@@ -1,4 +1,4 @@
-/** What every client promises about views. */
+/** Tests the promises about views. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";

@@ -75,7 +75,7 @@ export class RaftState {
    * and whether another must follow. Undefined until the leader has said what is committed.
    */
   catchUp: { readonly index: number; readonly since: number; readonly round: number; isLate: boolean } | undefined;
-  /** What was committed, as the last append or offer of a snapshot has said. */
+  /** Holds the commit index of the last append, or the index of the last snapshot offered. */
   offeredIndex: number | undefined;
 
   /** A snapshot that the leader offers and that is ahead of this member. */

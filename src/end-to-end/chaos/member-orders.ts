@@ -62,7 +62,7 @@ export type Told =
   | { readonly watch: number; readonly batch: WatchedBatch }
   | { readonly watch: number; readonly ended: string; readonly compactRevision: number | undefined };
 
-/** What a member tells of a snapshot that it receives. */
+/** A member tells this of a snapshot that it receives. */
 export interface ToldSnapshot {
   readonly snapshot: "begun" | "installed" | "givenUp";
 }

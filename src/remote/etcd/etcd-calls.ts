@@ -17,7 +17,7 @@ type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extend
 /** The pause before etcd is asked the same again. It looks for watches that are behind ten times a second. */
 const PAUSE_MS = 50;
 
-/** What all calls over one link share. */
+/** All calls over one link share this. */
 export interface EtcdConnection {
   readonly channel: Channel;
   readonly clock: Clock;

@@ -5,7 +5,7 @@ import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 
-/** What an error may have to name. */
+/** An error may have to name these. */
 export interface FailedEtcdCall {
   readonly access: "read" | "write" | "admin";
   readonly timeoutMs: number;

@@ -1,4 +1,4 @@
-/** What a client must do differently for a real etcd. The promises of all clients are in the suite. */
+/** Tests what a client does differently for a real etcd. The suite has the common promises. */
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";

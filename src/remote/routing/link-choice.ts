@@ -61,7 +61,7 @@ export class LinkChoice {
   #revision = 0;
   #unservedSince: number | undefined;
   #linkedAt = 0;
-  /** What the present search is for. It is a text, so that a change is easy to see. */
+  /** Names the goal of the search. It is a text, so that a change is easy to see. */
   #goal = "";
   /** The race, the pause after it, or the wait for a move. */
   #search: Pick<Timer, "cancel"> | undefined;

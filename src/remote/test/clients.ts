@@ -1,4 +1,4 @@
-/** What the tests of connect() share: the real etcds on this machine, clients and relays. */
+/** Gives the tests of connect() the real etcds on this machine, clients and relays. */
 import { connect, type Client, type ConnectOptions, type Watch, type WatchBatch } from "../../index.ts";
 import { ETCDS, type Ending } from "../../server/test/wire.ts";
 import { Relay } from "../../transport/test/relay.ts";

@@ -1,7 +1,7 @@
 /**
- * Creates the segments of the log and of record stores. The head of a segment is written and synced while the file has another name.
- * Then the file is renamed. So a file with a segment's name always has a complete head, even after
- * a power loss.
+ * Creates the segments of the log and of record stores. The head of a segment is written and
+ * synced while the file has another name. Then the file is renamed. So a file with a segment's name
+ * always has a complete head, even after a power loss.
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";

@@ -164,9 +164,9 @@ export function recoverLog(
 
   checkLevel();
 
-  // Nothing was changed before this line. Superseded segments are removed first, because they may take all the space. They are still
-  // there if the node ended before it could remove them. The sync makes sure that the segment that
-  // replaces them is durable.
+  // Nothing was changed before this line. Superseded segments are removed first, because they may
+  // take all the space. They are still there if the node ended before it could remove them. The
+  // sync makes sure that the segment that replaces them is durable.
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;

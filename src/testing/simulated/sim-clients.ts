@@ -16,7 +16,7 @@ import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 
-/** What was lost is sent again after this time, as TCP does it. */
+/** Lost bytes are sent again after this time, as TCP does it. */
 const RESEND_MS = 200;
 /** A stream breaks if the same message is lost so many times. */
 const LOSSES_MAX = 300;

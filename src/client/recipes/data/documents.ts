@@ -103,7 +103,7 @@ export class Documents<In, Out> {
     return { ...verdict, bytes };
   }
 
-  /** What the codec or the schema throws becomes an issue, so that one bad value ends no stream. */
+  /** An error of the codec or the schema becomes an issue, so that one bad value ends no stream. */
   async #judge(make: () => unknown): Promise<Verdict<Out>> {
     try {
       const { value, issues } = await this.#schema["~standard"].validate(make());

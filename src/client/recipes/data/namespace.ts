@@ -36,7 +36,7 @@ import { KeyPrefix } from "./key-prefix.ts";
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface Namespace extends Recipes {}
 
-/** What a scan and a watch have in common. */
+/** A scan and a watch both have these calls. */
 type Stream<T> = AsyncIterable<T> & AsyncDisposable & Pick<Watch, "ready" | "close">;
 
 function denied(): EngineError {

@@ -28,7 +28,7 @@ interface KeyQueue {
   /** When the last update has succeeded. */
   movedAt: number;
   /**
-   * What the last update wrote, and how many had entered when it sent that. One that came later
+   * Holds the last update's write, and how many had entered when it left. One that came later
    * must read the key, or it could decide on a value that was replaced before its call.
    */
   written: { readonly kv: KeyValue; readonly entered: number } | undefined;

@@ -1,5 +1,5 @@
 /**
- * What singletons and schedules share. A replica queues for the lock of the job's name, has its
+ * Runs a singleton or a schedule. A replica queues for the lock of the job's name, has its
  * turn, waits until all runs of the turn have settled, releases the lock, and queues again.
  */
 import { EngineError } from "../../../errors.ts";
@@ -20,7 +20,7 @@ export const RESTART_DELAY_MS = 1_000;
 const FAILURE_PAUSE_MS_MAX = 60_000;
 const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
-/** What a kind of job does with the lock. */
+/** Says what a kind of job does with the lock. */
 export interface JobWork {
   /** The pause after a first failure. */
   readonly restartDelayMs: number;

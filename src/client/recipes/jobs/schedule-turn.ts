@@ -1,5 +1,5 @@
 /**
- * What the replica does that holds the lock of a schedule. It claims the ticks that are due, starts
+ * Does the work of the replica that holds a schedule's lock. It claims the ticks that are due, starts
  * or reports each, and confirms that. If it dies between claim and confirmation, nobody can know
  * whether it has started the tick. So the next replica does not start it, and reports it.
  */

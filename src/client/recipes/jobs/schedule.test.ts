@@ -7,7 +7,7 @@ import { Replicas } from "../test/replicas.ts";
 interface Scene {
   readonly sim: Replicas;
   readonly jobs: readonly Schedule[];
-  /** What has happened, such as "03-01T03:00:00 n1" or "03-01T03:00:00 missed". */
+  /** Lists the ticks, such as "03-01T03:00:00 n1" or "03-01T03:00:00 missed". */
   readonly told: string[];
 }
 

@@ -1,4 +1,4 @@
-/** What the holder of a lock or a leadership gets. The interfaces in lock.ts describe the members. */
+/** The holder of a lock or a leadership gets these objects. lock.ts describes their members. */
 import type { CallOptions, Value } from "../../kv.ts";
 import type { Leadership, Lock } from "../../lock.ts";
 import type { Candidate } from "./candidate.ts";

@@ -41,7 +41,7 @@ class Day {
   readonly #random: SimRandom;
   readonly #ledger = new DayLedger();
   readonly #replicas = new Map<SimNode, DayReplica>();
-  /** What the views have shown at each revision since the last calm. */
+  /** Holds what the views have shown at each revision since the last calm. */
   readonly #shown = new Map<number, Set<string>>();
   /** The faults come in shuffled rounds, so that a short run has each kind. */
   #faults: (typeof DAY_FAULTS)[number][] = [];
