@@ -321,7 +321,7 @@ test("the commands for members, endpoints and status show a single member, which
   await says(["move-leader", member.id as string], `${member.id} leads\n`);
   await says(["member", "repair", member.id as string], /^id +name .*\n[0-9a-f]{16} +default +voter /);
   await says(["upgrade", "finish"], "the cluster has feature level 2\n");
-  assert.deepEqual(whole.featureLevels, { cluster: 1, newest: 1, heldBackBy: [] });
+  assert.deepEqual(whole.featureLevels, { cluster: 2, newest: 2, heldBackBy: [] });
 });
 
 test("member list --watch shows the members again when one of them has changed", { timeout: 30_000 }, async () => {

@@ -86,7 +86,8 @@ void describe("Clients of other languages", { concurrency: true }, () => {
       assert.deepEqual(await run(program, address), [0, "ok\n"]);
     });
     void test(`Programs expect what etcd does: ${name}`, { skip: skip || NO_ETCD, timeout: 120_000 }, async (context) => {
-      assert.deepEqual(await run(program, await startEtcd(context)), [0, "ok\n"]);
+      const environment = { ...program.environment, IS_REAL_ETCD: "1" };
+      assert.deepEqual(await run({ ...program, environment }, await startEtcd(context)), [0, "ok\n"]);
     });
   }
 

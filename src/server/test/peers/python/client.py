@@ -229,7 +229,9 @@ def recipes(client, address):
     unlock({1: first[2]}, timeout=WAIT_SECONDS)
     check(waits.result()[2] == b"L/%x" % two.id, "the next of the queue")
     impatient = lock.future({1: b"L", 2: one.id}, timeout=0.3)
-    check(impatient.code() == grpc.StatusCode.DEADLINE_EXCEEDED, "a lock that nobody waits for any more", impatient.code())
+    # If a real etcd notices the deadline before the client does, it answers UNKNOWN. Our server must not.
+    is_etcds = "IS_REAL_ETCD" in os.environ and impatient.code() == grpc.StatusCode.UNKNOWN
+    check(is_etcds or impatient.code() == grpc.StatusCode.DEADLINE_EXCEEDED, "a lock that nobody waits for any more", impatient.code())
     refused(grpc.StatusCode.UNKNOWN, "etcdserver: requested lease not found", lambda: lock({1: b"M", 2: 12345}, timeout=WAIT_SECONDS))
 
     campaign, proclaim = method("/v3electionpb.Election/Campaign"), method("/v3electionpb.Election/Proclaim")
