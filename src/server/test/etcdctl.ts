@@ -59,7 +59,7 @@ export function comparable({ code, out }: Outcome): Outcome {
     .replaceAll(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replaceAll(/"(cluster_id|member_id|raft_term)":\d+,?/g, "")
     .replaceAll(/"(ClusterID|MemberID|RaftTerm)" : \d+\n/g, "")
-    .replaceAll(/took = [\d.]+\w+/g, "took = TIME")
+    .replaceAll(/took = \S+/g, "took = TIME")
     .replaceAll(/remaining\(\d+s\)/g, "remaining(TIME)")
     .replaceAll(/^lease [0-9a-f]{14,16} granted/gm, "lease ID granted")
     .replaceAll(/^\{"level".*\n/gm, "");
@@ -68,11 +68,12 @@ export function comparable({ code, out }: Outcome): Outcome {
 
 /** Does the same for tables, and for the ids of leases and members that the servers chose. */
 export function withoutNames({ code, out }: Outcome): Outcome {
+  // The output is read as Latin-1, so the sign of microseconds is two characters.
   const plain = out
     .replaceAll(/^http:\/\//gm, "")
     .replaceAll(/"took":"[^"]+"/g, '"took":"TIME"')
     .replaceAll(/"Took" : \S+/g, '"Took" : TIME')
-    .replaceAll(/\b[\d.]+(µs|ms|s)\b/g, "TIME")
+    .replaceAll(/\b[\d.]+(\u00c2\u00b5s|ms|s)\b/g, "TIME")
     .replaceAll(/\b\d{10,}\b/g, "ID")
     .replaceAll(/\b[0-9a-f]{13,16}\b/g, "ID")
     .replaceAll(/-{3,}/g, "---")
