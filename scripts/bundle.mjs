@@ -19,6 +19,7 @@ const threads = {
   "disk-worker": "dist/storage/thread/disk-worker.js",
   "front-worker": "dist/server/threads/front-worker.js",
   "lease-worker": "dist/remote/lease-worker.js",
+  "password-worker": "dist/client/auth/password-worker.js",
 };
 
 /** The modules that programs can import. package.json names the same ones. */

@@ -19,7 +19,7 @@ const layers = {
   storage: "core core/raft host errors.ts thread-files.ts version.ts",
   transport: "core core/raft host errors.ts",
   node: "core core/raft core/kv host storage transport errors.ts thread-files.ts version.ts",
-  client: "core core/raft core/kv host storage transport node errors.ts version.ts",
+  client: "core core/raft core/kv host storage transport node errors.ts thread-files.ts version.ts",
   rpc: "host errors.ts",
   api: "core core/kv host rpc client errors.ts",
   remote: "core core/raft core/kv host node client rpc api errors.ts index.ts thread-files.ts version.ts",
@@ -88,6 +88,7 @@ const parts = {
   client: {
     ".": "",
     certificates: ".",
+    auth: ".",
     options: ". certificates",
     calls: ". options",
     "raft-node.ts": ". options",

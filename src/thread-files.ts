@@ -1,7 +1,7 @@
 /**
  * Finds the files that the package's own threads run: the node, its disk, a server's front ends,
- * and the renewals of a remote client. The build makes files that need no others. So they can be
- * copied to an application's bundle.
+ * the renewals of a remote client, and the hashing of passwords. The build makes files that need no
+ * others. So they can be copied to an application's bundle.
  *
  * Each file is named by a literal `new URL("./NAME", import.meta.url)`. By that, Webpack and
  * Next.js notice the file and copy it. `output: "standalone"` of Next.js does so too, but not if
@@ -45,6 +45,14 @@ export function leaseThreadFile(): URL {
   }
 }
 
+export function passwordThreadFile(): URL {
+  try {
+    return absolute(new URL("./password-worker.mjs", import.meta.url));
+  } catch {
+    return besideBundle("password-worker.mjs");
+  }
+}
+
 /**
  * Throws if a bundler has replaced the literal. For example, Next.js with webpack makes it a path
  * of the web site.
@@ -64,7 +72,7 @@ export function hasThreadFile(file: URL): boolean {
 }
 
 /** Throws INVALID_ARGUMENT if a thread's file is missing. The error says what to do. */
-export function checkThreadFile(file: URL, option: "workerUrl" | "thread" = "workerUrl"): void {
+export function checkThreadFile(file: URL, option: "workerUrl" | "thread" | "password" = "workerUrl"): void {
   if (hasThreadFile(file)) return;
   throw invalidArgument(
     option,

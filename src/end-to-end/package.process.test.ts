@@ -158,6 +158,8 @@ test("the published package contains the library, its types and its documents, b
     "@peculiar/asn1-x509",
     "asn1js",
     "croner",
+    "hash-wasm",
+    "jose",
     "pino",
     "smol-toml",
     "ws",

@@ -1,0 +1,175 @@
+/**
+ * Hashes and checks passwords with bcrypt, as etcd does. One hash takes about 60 ms of a processor
+ * at the default cost. So it runs in threads that do nothing else (password-worker.ts). A thread
+ * starts when it is needed, and ends when it has been idle for a while.
+ */
+import { availableParallelism } from "node:os";
+import { Worker } from "node:worker_threads";
+import { EngineError, fromWire, invalidArgument, messageOf } from "../../errors.ts";
+import { checkThreadFile, passwordThreadFile } from "../../thread-files.ts";
+import { VERSION } from "../../version.ts";
+import { checkNumber } from "../checks.ts";
+import { FairTurns, type Asker } from "./fair-turns.ts";
+import type { PasswordAnswer, PasswordOrder } from "./password-worker.ts";
+
+/** The costs that bcrypt knows, and etcd's default. Each step doubles the time. */
+export const BCRYPT_COSTS = { min: 4, max: 31, usual: 10 } as const;
+/** Bcrypt ignores what comes after this many bytes. */
+const PASSWORD_BYTES_MAX = 72;
+const THREADS_MAX = 8;
+const WAITING_MAX = 4_096;
+const IDLE_MS = 10_000;
+/** A thread that needs longer for one hash is ended. The highest cost would hold it for days. */
+const HASH_MS_MAX = 60_000;
+const HASH_FORM = /^\$2[aby]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z0-9]{53}$/;
+const APPLICATION: Asker = { source: "" };
+
+/** Tells whether the text has the form of a bcrypt hash that can be checked. */
+export function isPasswordHash(text: string): boolean {
+  return HASH_FORM.test(text);
+}
+
+/** Returns why the text cannot be a password, or undefined if it can. */
+export function passwordProblem(password: string): string | undefined {
+  if (typeof password !== "string" || password === "") return "it must be a text that is not empty";
+  if (Buffer.byteLength(password) > PASSWORD_BYTES_MAX) return `it must have at most ${PASSWORD_BYTES_MAX} bytes`;
+  // Implementations of bcrypt disagree about what such a password means.
+  return password.includes("\0") ? "it must have no zero byte" : undefined;
+}
+
+export interface PasswordThreadsOptions {
+  /** How many of these pools share the machine's cores. Default 1. */
+  readonly pools?: number | undefined;
+  /** The program of a thread. Default: password-worker.mjs of this package. */
+  readonly entry?: URL | undefined;
+}
+
+/** A pool of threads. It keeps the process running only while it has work. */
+export class PasswordThreads {
+  readonly #entry: URL | undefined;
+  readonly #turns: FairTurns;
+  readonly #threads = new Set<PasswordThread>();
+  #isClosed = false;
+
+  constructor({ pools = 1, entry }: PasswordThreadsOptions = {}) {
+    const runningMax = Math.ceil(Math.min(THREADS_MAX, availableParallelism()) / pools);
+    this.#entry = entry;
+    this.#turns = new FairTurns({ limit: "waitingPasswords", runningMax, waitingMax: WAITING_MAX });
+  }
+
+  /**
+   * Resolves with a hash that has a new salt. Rejects with INVALID_ARGUMENT for a password that is
+   * empty, has a zero byte or more than 72 bytes, and if a bundle lacks the file of the threads.
+   * Rejects with OVERLOADED if 4,096 passwords wait, and with INTERNAL if the thread has failed.
+   */
+  async hash(password: string, cost: number = BCRYPT_COSTS.usual, asker: Asker = APPLICATION): Promise<string> {
+    const problem = passwordProblem(password);
+    if (problem !== undefined) throw invalidArgument("password", problem);
+    checkNumber(cost, "cost", BCRYPT_COSTS);
+    return (await this.#run({ kind: "hash", password, cost }, asker)) as string;
+  }
+
+  /**
+   * Tells whether the hash is that of the password. A text that cannot be a password or a hash
+   * gives false at once. Otherwise it rejects as `hash` does.
+   */
+  async check(password: string, hash: string, asker: Asker = APPLICATION): Promise<boolean> {
+    if (passwordProblem(password) !== undefined || !isPasswordHash(hash)) return false;
+    return (await this.#run({ kind: "check", password, hash }, asker)) === true;
+  }
+
+  /** Ends the threads. All work that is not done rejects with CLOSED. */
+  close(): void {
+    this.#isClosed = true;
+    for (const thread of this.#threads) thread.end(closedPool());
+  }
+
+  #run(order: PasswordOrder, asker: Asker): Promise<string | boolean> {
+    return this.#turns.run(asker, () => {
+      if (this.#isClosed) throw closedPool();
+      return ([...this.#threads].find(({ isIdle }) => isIdle) ?? this.#start()).run(order);
+    });
+  }
+
+  #start(): PasswordThread {
+    const file = this.#entry ?? passwordThreadFile();
+    checkThreadFile(file, "password");
+    const thread: PasswordThread = new PasswordThread(file, () => this.#threads.delete(thread));
+    this.#threads.add(thread);
+    return thread;
+  }
+}
+
+/** One thread, which has at most one order at a time. */
+class PasswordThread {
+  readonly #worker: Worker;
+  readonly #onEnd: () => void;
+  #work: { resolve(result: string | boolean): void; reject(error: EngineError): void } | undefined;
+  /** Ends the thread. While there is work, this timer also keeps the process running. */
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(file: URL, onEnd: () => void) {
+    this.#onEnd = onEnd;
+    try {
+      this.#worker = new Worker(file, { workerData: VERSION, execArgv: [], env: {}, name: "d-engine passwords" });
+    } catch (error) {
+      throw failedThread(messageOf(error));
+    }
+    this.#worker.on("message", (answer: PasswordAnswer) => this.#onAnswer(answer));
+    this.#worker.on("error", (error) => this.end(failedThread(messageOf(error))));
+    this.#worker.on("exit", () => this.end(failedThread("it has ended")));
+    this.#worker.unref();
+  }
+
+  get isIdle(): boolean {
+    return this.#work === undefined;
+  }
+
+  run(order: PasswordOrder): Promise<string | boolean> {
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.end(failedThread(`one hash took more than ${HASH_MS_MAX} ms`)), HASH_MS_MAX);
+    return new Promise((resolve, reject) => {
+      this.#work = { resolve, reject };
+      this.#worker.postMessage(order, []);
+    });
+  }
+
+  /** Ends the thread, and rejects its work with the error. Further calls change nothing. */
+  end(error: EngineError): void {
+    clearTimeout(this.#timer);
+    this.#onEnd();
+    this.#work?.reject(error);
+    this.#work = undefined;
+    this.#worker.terminate().catch(() => {}); // Nobody waits for the thread any more.
+  }
+
+  #onAnswer(answer: PasswordAnswer): void {
+    if (this.#work === undefined) return;
+    if ("error" in answer) return this.end(fromWire(answer.error));
+    this.#work.resolve(answer.result);
+    this.#work = undefined;
+    clearTimeout(this.#timer);
+    this.#timer = setTimeout(() => this.end(closedPool()), IDLE_MS).unref();
+  }
+}
+
+function failedThread(reason: string): EngineError {
+  const invariant = "a thread that hashes a password answers";
+  return new EngineError("INTERNAL", `a thread that hashes passwords has failed: ${reason}`, { invariant });
+}
+
+function closedPool(): EngineError {
+  return new EngineError("CLOSED", "the threads that hash passwords are closed", {});
+}
+
+let applicationThreads: PasswordThreads | undefined;
+
+/** Hashes a password for the application, in threads that all its clients share. See `PasswordThreads.hash`. */
+export function hashPassword(password: string, cost?: number): Promise<string> {
+  return (applicationThreads ??= new PasswordThreads()).hash(password, cost);
+}
+
+/** Checks a password in the same threads. See `PasswordThreads.check`. */
+export function checkPassword(password: string, hash: string): Promise<boolean> {
+  return (applicationThreads ??= new PasswordThreads()).check(password, hash);
+}
