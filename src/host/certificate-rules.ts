@@ -37,7 +37,7 @@ export function refusalByRules(
   { names, hosts, revoked }: CertificateRules,
 ): string | undefined {
   if (certificate === undefined) return names === undefined && hosts === undefined ? undefined : "no certificate was shown";
-  if (names !== undefined && !names.includes(commonName(certificate))) return "the common name of its certificate is not allowed";
+  if (names !== undefined && !names.includes(commonNameOf(certificate))) return "the common name of its certificate is not allowed";
   if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host)))
     return "its certificate names no host that is allowed";
   for (let each: X509Certificate | undefined = certificate; each !== undefined; each = above(each))
@@ -49,7 +49,7 @@ export function refusalByRules(
  * Returns the common name. It returns an empty text if there is none or if there are several,
  * because another program might read a different one.
  */
-function commonName(certificate: X509Certificate): string {
+export function commonNameOf(certificate: X509Certificate): string {
   const { CN } = certificate.toLegacyObject().subject as { readonly CN?: string | readonly string[] };
   return typeof CN === "string" ? CN : "";
 }

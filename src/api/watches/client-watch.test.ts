@@ -54,6 +54,7 @@ class Client {
     this.takesParts = options.takesParts ?? false;
     const call = {
       header: () => undefined,
+      peer: { address: "local", certificate: undefined },
       sendHead: () => {},
       onCancel: (cancel: () => void) => (this.#cancel = cancel),
       listen: ({ onMessage }: Parameters<WatchCall["listen"]>[0]) => {

@@ -3,6 +3,7 @@ import type { MessageListener } from "./inbox.ts";
 import type { Later } from "./later-response.ts";
 import type { LongMessage } from "./long-message.ts";
 import type { Method } from "./method.ts";
+import type { CallPeer } from "./peer.ts";
 import type { RpcError } from "./status.ts";
 
 /**
@@ -30,6 +31,8 @@ export interface CallContext {
    * or the connection is lost.
    */
   readonly isCancelled: boolean;
+  /** The client's address, and the names in its certificate. */
+  readonly peer: CallPeer;
   /** Returns the first value of a header of the request, or undefined if there is none. */
   header(name: string): string | undefined;
   /** Runs the callback once when the call is cancelled, or at once if it already is. */

@@ -9,6 +9,7 @@ import { messageHeadOf } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { MemoryBudget } from "../http2/memory-budget.ts";
+import { peerOf, type CallPeer } from "./peer.ts";
 
 const BODY_BYTES_MIN = 1024;
 const NO_BODY: Buffer = Buffer.alloc(0);
@@ -23,6 +24,7 @@ export class HttpExchange implements StreamListener {
   readonly authority: string;
   /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
+  readonly peer: CallPeer;
   /** Called if the client leaves before the response has ended. */
   onCancel: (() => void) | undefined = undefined;
   /** Called when there is room again after `write` has returned false. */
@@ -64,6 +66,7 @@ export class HttpExchange implements StreamListener {
     this.path = head.path ?? "";
     this.authority = head.authority ?? block.get("host") ?? "";
     this.isSecure = stream.connection.socket instanceof TLSSocket;
+    this.peer = peerOf(stream.connection.socket);
     this.#stream = stream;
     this.#block = block;
     this.#bodyBytesMax = options.bodyBytesMax;
@@ -73,9 +76,15 @@ export class HttpExchange implements StreamListener {
     this.#onRequest = onRequest;
   }
 
-  /** Returns the first value of a request header, or undefined if there is none. */
+  /**
+   * Returns the first value of a request header, or undefined if there is none. Cookies are joined,
+   * because browsers send each in a field of its own (RFC 9113, section 8.2.3).
+   */
   header(name: string): string | undefined {
-    return this.#block.get(name.toLowerCase());
+    const lower = name.toLowerCase();
+    if (lower !== "cookie") return this.#block.get(lower);
+    const cookies = this.#block.fields.filter((field) => field.name === lower);
+    return cookies.length === 0 ? undefined : cookies.map(({ value }) => value).join("; ");
   }
 
   /** The body of the request, without a copy. It belongs to the listener. */

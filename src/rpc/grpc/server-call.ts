@@ -23,6 +23,7 @@ import { MessageQueue, type MessageListener } from "./inbox.ts";
 import { Later, type LaterListener } from "./later-response.ts";
 import { LongMessage, writeLongMessage } from "./long-message.ts";
 import type { DuplexStream, Registration } from "./handler.ts";
+import type { CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
 import type { ServerSession } from "./server-session.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfFailure } from "./status.ts";
@@ -377,6 +378,10 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   header(name: string): string | undefined {
     return this.#block.get(name);
+  }
+
+  get peer(): CallPeer {
+    return this.#session.peer;
   }
 
   get isCancelled(): boolean {

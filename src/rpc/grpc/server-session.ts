@@ -7,6 +7,7 @@ import type { Stream, StreamListener } from "../http2/stream.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, type HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
+import { peerOf, type CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
 import type { Registration } from "./handler.ts";
 import { ServerCall } from "./server-call.ts";
@@ -46,6 +47,7 @@ export class ServerSession {
   readonly memory: MemoryBudget;
   readonly messageBytesMax: number;
   readonly deadlines: Deadlines;
+  readonly peer: CallPeer;
   readonly #owner: SessionOwner;
   readonly #connection: Http2Connection;
   readonly #handlersMax: number;
@@ -54,6 +56,7 @@ export class ServerSession {
   constructor(connection: Http2Connection, owner: SessionOwner) {
     this.#owner = owner;
     this.#connection = connection;
+    this.peer = peerOf(connection.socket);
     this.messageBytesMax = owner.messageBytesMax;
     this.deadlines = owner.deadlines;
     this.memory = new MemoryBudget(owner.connectionMemoryBytesMax, owner.memory);

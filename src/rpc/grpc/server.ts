@@ -17,6 +17,7 @@ import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
 import type { Method, MethodKind } from "./method.ts";
+import { peerOf } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
@@ -158,6 +159,7 @@ export class RpcServer {
       socket.destroy();
       return;
     }
+    peerOf(socket);
     if (this.#sweep === undefined) {
       this.#sweep = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits, this.#owner.requestTimeoutMs));
       this.#sweep.unref();

@@ -324,3 +324,21 @@ test("Names and values with forbidden characters are recognised", () => {
   for (const good of ["", "a b", "\u00ff", "a\tb"]) assert.equal(isHeaderValueValid(good), true, good);
   for (const bad of [" a", "a ", "\ta", "a\u0000", "a\r\nb", "\n"]) assert.equal(isHeaderValueValid(bad), false, bad);
 });
+
+test("A token that comes again is not decoded again, and no other token is taken for it", () => {
+  const [encoder, decoder] = [new HpackEncoder(), newDecoder()];
+  const pass = (name: string, value: string): HeaderBlock => {
+    const bytes = encode(encoder, [[name, value]]);
+    const block = decoder.decode(bytes, 0, bytes.length);
+    assert.deepEqual(pairs(block), [[name, value]]);
+    return block!;
+  };
+  const token = "eyJhbGciOiJFZERTQSJ9".repeat(30);
+  assert.equal(pass("token", token).fields[0], pass("token", token).fields[0]);
+  for (const other of [`${token.slice(0, -1)}8`, `${token}9`, token.slice(0, -1), "short"]) {
+    pass("token", other);
+    pass("token", token);
+  }
+  pass("authorization", token);
+  assert.equal(decoder.tableLength, 0);
+});

@@ -5,9 +5,10 @@
  * The decoder never throws. It returns undefined for a malformed block. The connection must end
  * then, because the tables of the two sides differ from that moment on. Blocks that only refer to
  * table entries are remembered. So the requests of a busy connection, which repeat, are decoded by
- * comparing bytes.
+ * comparing bytes. So is a token that a client sends with each call and keeps out of the table.
  */
 import {
+  CREDENTIAL_NAMES,
   HeaderBlock,
   HeaderField,
   headerFieldBytes,
@@ -21,6 +22,10 @@ import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
 /** The number of blocks that are remembered for a connection, and the length of the longest. */
 const REMEMBERED_MAX = 4;
 const REMEMBERED_BYTES_MAX = 128;
+
+/** The last credential is remembered too, if its encoded value has between this many bytes. */
+const LONG_VALUE_BYTES_MIN = 48;
+const LONG_VALUE_BYTES_MAX = 4_096;
 
 interface Remembered {
   readonly bytes: Uint8Array;
@@ -54,6 +59,8 @@ export class HpackDecoder {
   #remembered: Remembered[] | undefined;
   #rememberedAt = -1;
   #rememberedNext = 0;
+  /** The last long credential, and the bytes of its value with their length. */
+  #long: { readonly bytes: Buffer; readonly field: HeaderField } | undefined;
   #position = 0;
 
   /**
@@ -207,9 +214,26 @@ export class HpackDecoder {
       kind = named.kind;
       nameValid = index <= STATIC_TABLE_LENGTH || isHeaderNameValid(name);
     }
+    const start = this.#position;
+    const long = this.#long;
+    if (long?.field.name === name) {
+      const stop = start + long.bytes.length;
+      if (stop <= end && long.bytes.compare(source, start, stop) === 0) {
+        this.#position = stop;
+        return long.field;
+      }
+    }
     const value = this.#string(source, end);
     if (value === undefined) return undefined;
-    return new HeaderField(name, value, kind, nameValid && isHeaderValueValid(value));
+    const field = new HeaderField(name, value, kind, nameValid && isHeaderValueValid(value));
+    const length = this.#position - start;
+    if (length >= LONG_VALUE_BYTES_MIN && length <= LONG_VALUE_BYTES_MAX && CREDENTIAL_NAMES.has(name)) {
+      // A buffer from the pool would keep its whole pool in memory.
+      const bytes = Buffer.allocUnsafeSlow(length);
+      source.copy(bytes, 0, start, this.#position);
+      this.#long = { bytes, field };
+    }
+    return field;
   }
 
   #entry(index: number): HeaderField | undefined {

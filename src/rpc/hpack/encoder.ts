@@ -7,7 +7,7 @@
  * are marked so that no proxy may store them (section 7.1.3). The bytes of fields that a caller
  * sends again and again are kept; see `HeaderTemplate`.
  */
-import { headerFieldBytes } from "./header-field.ts";
+import { CREDENTIAL_NAMES, headerFieldBytes } from "./header-field.ts";
 import { huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
 import { staticIndexOf, staticNameIndexOf, STATIC_TABLE_LENGTH } from "./static-table.ts";
 
@@ -18,7 +18,6 @@ const INDEXED_FIELD_BYTES_MAX = 512;
 /** How many names are remembered with their last value, in order to notice repetitions. */
 const RECENT_NAMES_MAX = 64;
 
-const SECRET: ReadonlySet<string> = new Set(["authorization", "proxy-authorization", "cookie", "set-cookie", "token"]);
 const NEVER_REPEATS: ReadonlySet<string> = new Set([
   "grpc-timeout",
   "grpc-message",
@@ -75,6 +74,8 @@ export class HpackEncoder {
   readonly #numbers = new Map<string, number>();
   readonly #nameNumbers = new Map<string, number>();
   readonly #recent = new Map<string, string>();
+  /** The last credential with its bytes. A client sends the same token with each call. */
+  #lastCredential: { readonly name: string; readonly value: string; readonly bytes: Uint8Array } | undefined;
   /**
    * The size updates that the next block must begin with: the lowest size since the last block,
    * and the present one (RFC 7541, section 4.2).
@@ -124,7 +125,7 @@ export class HpackEncoder {
   field(name: string, value: string, repeats: boolean, target: Uint8Array, at: number): number {
     const staticIndex = staticIndexOf(name, value);
     if (staticIndex !== 0) return writeInteger(target, at, 0x80, 7, staticIndex);
-    if (SECRET.has(name)) return this.#literal(0x10, 4, name, value, target, at);
+    if (CREDENTIAL_NAMES.has(name)) return this.#credential(name, value, target, at);
     if (NEVER_REPEATS.has(name) || name.endsWith("-bin")) return this.#literal(0, 4, name, value, target, at);
     const key = `${name}\n${value}`;
     const number = this.#numbers.get(key);
@@ -154,6 +155,18 @@ export class HpackEncoder {
       template.version = version;
     }
     return at;
+  }
+
+  /** Writes a credential. It never enters the table, so its bytes do not depend on the table. */
+  #credential(name: string, value: string, target: Uint8Array, at: number): number {
+    const last = this.#lastCredential;
+    if (last?.name === name && last.value === value) {
+      target.set(last.bytes, at);
+      return at + last.bytes.length;
+    }
+    const end = this.#literal(0x10, 4, name, value, target, at);
+    this.#lastCredential = { name, value, bytes: Uint8Array.prototype.slice.call(target, at, end) };
+    return end;
   }
 
   #seenBefore(name: string, value: string): boolean {

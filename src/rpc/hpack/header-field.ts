@@ -45,6 +45,9 @@ const kinds: ReadonlyMap<string, number> = new Map([
   ["upgrade", HeaderName.connectionSpecific],
 ]);
 
+/** The names of fields whose values are secret. */
+export const CREDENTIAL_NAMES: ReadonlySet<string> = new Set(["authorization", "proxy-authorization", "cookie", "set-cookie", "token"]);
+
 /** Returns the HeaderName of a name in lower case. */
 export function headerNameOf(name: string): number {
   return kinds.get(name) ?? (name.charCodeAt(0) === 0x3a ? HeaderName.unknownPseudo : HeaderName.other);

@@ -7,8 +7,9 @@ import { decodeProto } from "../../api/codec/message-codec.ts";
 import { messageToJson } from "../../api/codec/json-codec.ts";
 import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
-import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type MessageListener } from "../../rpc/index.ts";
+import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type CallPeer, type MessageListener } from "../../rpc/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
+import { Credentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 
 /** Why a call ends early. */
@@ -67,6 +68,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
   );
   readonly #method: ServedMethod;
   readonly #call: HttpCall;
+  readonly #credentials: Credentials;
   readonly #controller = new AbortController();
   readonly #onFault: FaultListener;
   readonly #cancelled: ((reason: RpcError) => void)[] = [];
@@ -79,6 +81,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     this.#onFault = onFault;
     this.#method = method;
     this.#call = call;
+    this.#credentials = new Credentials(call);
     const timeoutMs = timeoutOf(call);
     if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(() => this.#giveUp(DEADLINE), timeoutMs).unref();
     if (method.paths.some((path) => ENDLESS.has(path))) call.onHalfClosed(() => this.#giveUp(HALF_CLOSED));
@@ -114,9 +117,12 @@ export class GatewayCall implements AsyncIterable<unknown> {
     clearTimeout(this.#timer);
   }
 
-  /** Etcd's gateway makes a gRPC header of each HTTP header with this prefix. */
   header(name: string): string | undefined {
-    return this.#call.header(`grpc-metadata-${name}`);
+    return this.#credentials.header(name);
+  }
+
+  get peer(): CallPeer {
+    return this.#credentials.peer;
   }
 
   /**

@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
-import type { HttpExchange } from "../../rpc/index.ts";
+import { peerOf, type CallPeer, type HttpExchange } from "../../rpc/index.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
 
@@ -21,6 +21,7 @@ export interface HttpCall {
   readonly host: string;
   /** Tells whether the request came over TLS. */
   readonly isSecure: boolean;
+  readonly peer: CallPeer;
   readonly body: Uint8Array;
   header(name: string): string | undefined;
   /** Sends the whole answer. */
@@ -114,6 +115,7 @@ export class Http1Head {
   readonly query: URLSearchParams;
   readonly host: string;
   readonly isSecure: boolean;
+  readonly peer: CallPeer;
   readonly #request: IncomingMessage;
 
   constructor(request: IncomingMessage) {
@@ -121,6 +123,7 @@ export class Http1Head {
     ({ path: this.path, query: this.query } = targetOf(request.url ?? "/"));
     this.host = request.headers.host ?? "";
     this.isSecure = request.socket instanceof TLSSocket;
+    this.peer = peerOf(request.socket);
     this.#request = request;
   }
 
@@ -217,6 +220,7 @@ export class Http2Call implements HttpCall {
   readonly query: URLSearchParams;
   readonly host: string;
   readonly isSecure: boolean;
+  readonly peer: CallPeer;
   readonly body: Uint8Array;
   readonly #exchange: HttpExchange;
   readonly #gone: (() => void)[] = [];
@@ -229,6 +233,7 @@ export class Http2Call implements HttpCall {
     ({ path: this.path, query: this.query } = targetOf(exchange.path));
     this.host = exchange.authority;
     this.isSecure = exchange.isSecure;
+    this.peer = exchange.peer;
     this.body = exchange.body;
     this.#exchange = exchange;
     exchange.onCancel = (): void => {

@@ -49,6 +49,20 @@ export function refusalOf(
   return undefined;
 }
 
+/**
+ * Tells whether a request comes from a page of this very origin, from the address bar, or from a
+ * client that is no browser. Another port of the same host is another origin.
+ */
+export function isFromOwnPage(call: Pick<HttpCall, "host" | "isSecure" | "header">): boolean {
+  const site = call.header("sec-fetch-site");
+  if (site !== undefined && site !== "same-origin" && site !== "none") return false;
+  const origin = call.header("origin");
+  if (origin === undefined) return true;
+  const host = call.host.toLowerCase();
+  // A proxy that ends TLS passes requests of an https origin on in clear text.
+  return origin === `https://${host}` || (!call.isSecure && origin === `http://${host}`);
+}
+
 /** Matches an IPv6 address in brackets, an IPv4 address or a name, and then perhaps a port. */
 const HOST = /^(?:\[([0-9a-f:.]+)(?:%[\w.~-]+)?\]|([a-z0-9._-]+))(?::\d{0,5})?$/;
 
