@@ -64,7 +64,7 @@ export interface RaftNode {
 type LimitsOfRaftNode = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
 
 /** The options of Engine.open, without those that only key-value data have. */
-export type RaftNodeOptions = Omit<EngineOptions, "limits" | "store" | "history" | "thread"> & {
+export type RaftNodeOptions = Omit<EngineOptions, "limits" | "store" | "history" | "thread" | "audit"> & {
   readonly limits?: LimitsOfRaftNode | undefined;
 } & (
     | {

@@ -8,6 +8,7 @@ import { FRONT_ENDS_MAX, STREAMS_CEILING } from "../../server/serve-options.ts";
 import { durationMs } from "../duration.ts";
 import type { OwnCertificate } from "../certificates/own-certificate.ts";
 import { usageError } from "../exit.ts";
+import { auditOf } from "./audit-config.ts";
 import { clientListeners } from "./client-config.ts";
 import type { Config, Remark } from "./load-config.ts";
 import { bootstrapOf, joinOf, membersOf, peerOf, timeOrNever, type MemberAddressList } from "./peer-config.ts";
@@ -76,6 +77,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
       finishUpgradeAfterMs: timeOrNever(settings, "finish-upgrade-after"),
       waitForDirMs: settings.number("wait-for-dir", { max: HOUR_MS }) || undefined,
       unsafeNoFsync: settings.flag("unsafe-no-fsync") || undefined,
+      audit: auditOf(settings),
       limits: {
         dataBytesMax: quotaOf(settings),
         txnOpsMax: settings.number("max-txn-ops", { max: TXN_OPS_CEILING }),

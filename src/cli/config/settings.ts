@@ -391,6 +391,30 @@ const ACTING: readonly Setting[] = [
     otherwise: "stderr",
   },
   {
+    name: "audit-log",
+    kind: "text",
+    value: "stdout|FILE",
+    help: "Writes a line of JSON there for each change and each denied call. A file can be moved at any time",
+  },
+  {
+    name: "audit-omit",
+    kind: "list",
+    value: "RULES",
+    help: "Leaves out the lines that match a rule, such as user=kube&prefix=/leases/. Others are operation= and outcome=",
+  },
+  {
+    name: "audit-buffer-bytes",
+    kind: "number",
+    value: "BYTES",
+    help: "Lets this many bytes of lines wait to be written. Further lines are dropped and counted. Default: 4 MiB",
+  },
+  {
+    name: "audit-refusals-per-second",
+    kind: "number",
+    value: "COUNT",
+    help: "Writes at most this many lines a second for denied calls, in each front end. Default: 1000",
+  },
+  {
     name: "wait-for-dir",
     kind: "duration",
     value: "TIME",

@@ -9,6 +9,8 @@ const SETTING_OF: readonly (readonly [option: RegExp, setting: string])[] = [
   [/`bootstrap`( list)?/g, "initial-cluster"],
   [/`peer`/g, "listen-peer-urls"],
   [/\bpeer\.joinKey\b/g, "join-key-file"],
+  [/\baudit\.to\b/g, "audit-log"],
+  [/\baudit\.omit\b/g, "audit-omit"],
   [/\bdataDir\b/g, "data-dir"],
   [/ifWiped: "replace"/g, "if-wiped=replace"],
   [/\bifWiped\b/g, "if-wiped"],

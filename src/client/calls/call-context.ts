@@ -7,6 +7,7 @@ import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
 import { forgetAbort, onAbortOf } from "./abort-listeners.ts";
 import { failure } from "../caller-stack.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../checks.ts";
@@ -49,6 +50,8 @@ export class EngineContext {
    * shared memory.
    */
   ended = false;
+  /** It is undefined without the option `audit`. */
+  audit: AuditLog | undefined = undefined;
 
   constructor(parts: { readonly calls: Calls; readonly clock: Clock; readonly settings: EngineSettings }) {
     this.calls = parts.calls;

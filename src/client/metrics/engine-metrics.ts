@@ -4,6 +4,7 @@
  * process.
  */
 import type { CertificateStatus, NodeInspection } from "../../node/context/boundary.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
 import type { Calls } from "../calls/calls.ts";
 import type { EngineStatus } from "../cluster/state-and-members.ts";
 import type { LocalReads } from "../data/reads.ts";
@@ -11,15 +12,17 @@ import { counter, gauge, histogram, labelled, metric, type MetricSample } from "
 
 /** The metrics must not wait long for a node that does not answer. */
 const INSPECTION_MS = 1_000;
+const DROPPED_HELP = "Lines for which the audit log had no room.";
 
 /** Never rejects. If the node does not answer, the values that only it knows are left out. */
-export async function engineMetrics(calls: Calls, status: EngineStatus, reads: LocalReads): Promise<string> {
+export async function engineMetrics(calls: Calls, status: EngineStatus, reads: LocalReads, audit?: AuditLog): Promise<string> {
   const node = await inspect(calls).catch(() => undefined);
   return [
     ...memberMetrics(status, reads),
     ...nodeMetrics(node),
     ...certificateMetrics(node?.certificates ?? []),
     ...peerMetrics(status.node.memberId, node?.peers ?? []),
+    ...(audit === undefined ? [] : [counter("d_engine_audit_dropped_lines_total", DROPPED_HELP, audit.droppedLines)]),
   ].join("");
 }
 

@@ -10,13 +10,14 @@ import type { MessagePort } from "node:worker_threads";
 import { EngineError } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { openAttachedPort } from "../../node/threads/attached-port.ts";
+import { linkAuditLog } from "../audit/audit-writer.ts";
 import type { Engine } from "../engine.ts";
 import { internalsOf } from "./engine-internals.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
 import { openLocalEngine } from "./local-engine.ts";
 
 /**
- * What the other thread needs for attachEngine: plain data, and one port that must be transferred.
+ * What the other thread needs for attachEngine: plain data, and ports that must be transferred.
  */
 export interface EngineHandle {
   readonly port: MessagePort;
@@ -44,7 +45,13 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   // Functions cannot be sent to another thread. So only the thread that opened the node logs its
   // messages and renews its certificates.
   const { log: _, linkCertificate: _certificate, ...settings } = internals.context.settings;
-  return { port: internals.attach(), settings };
+  const { audit } = internals.context;
+  return { port: internals.attach(), settings: { ...settings, audit: audit && linkAuditLog(audit) } };
+}
+
+/** Returns the ports of a handle, for the list of what is transferred. */
+export function portsOf({ port, settings }: EngineHandle): MessagePort[] {
+  return settings.audit?.link === undefined ? [port] : [port, settings.audit.link.port];
 }
 
 /**

@@ -13,6 +13,8 @@ import type { EngineStatus } from "../cluster/state-and-members.ts";
 
 /** This much of closeTimeoutMs is reserved for ending a thread that does not end by itself. */
 const TERMINATE_MS_MAX = 250;
+/** The last lines of the audit log may take this long. */
+const AUDIT_MS_MAX = 1_000;
 
 /** The message with which a node says that it is open. */
 export type Opened = FromNode & { readonly kind: "opened" };
@@ -196,6 +198,7 @@ export class EngineEnd {
       };
       terminated.then(end, end);
     });
+    if (context.audit !== undefined) await context.audit.close(Math.min(AUDIT_MS_MAX, Math.max(0, closeBy - clock.now())));
     status.log("info", "closed", {});
   }
 }

@@ -9,6 +9,7 @@ import type { Clock } from "../../host/clock.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { Random } from "../../host/random.ts";
 import type { FromNode, NodePort } from "../../node/context/boundary.ts";
+import { createAuditLog } from "../audit/audit-writer.ts";
 import { followSignal } from "../checks.ts";
 import { EngineContext } from "../calls/call-context.ts";
 import { Calls } from "../calls/calls.ts";
@@ -99,6 +100,9 @@ export class LocalEngine extends NodeClient implements Engine {
     this.#context = context;
     calls.featureLevel = opened.status.members.featureLevel;
     this.#status = status;
+    context.audit =
+      settings.audit &&
+      createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...said) => status.log("warn", ...said) });
     this.#reads = new LocalReads(context, opened.shared && new SharedTableReader(opened.shared));
     this.#writes = new LocalWrites(context);
     this.#transactions = new LocalTransactions(context);
@@ -247,7 +251,7 @@ export class LocalEngine extends NodeClient implements Engine {
   }
 
   metrics(): Promise<string> {
-    return engineMetrics(this.#context.calls, this.#status, this.#reads);
+    return engineMetrics(this.#context.calls, this.#status, this.#reads, this.#context.audit);
   }
 
   close(options?: CloseOptions): Promise<void> {

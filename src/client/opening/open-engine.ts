@@ -2,8 +2,9 @@
  * Engine.open starts a node in a thread of its own or in this one, and puts an engine in front of
  * it.
  */
-import { EngineError, asEngineError, invalidArgument } from "../../errors.ts";
+import { EngineError, asEngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
+import { checkLinePlace } from "../../host/node-line-output.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
 import { openInlineNode } from "../../node/threads/inline-port.ts";
 import type { OpenStateMachine } from "../../node/context/state-machine.ts";
@@ -22,6 +23,11 @@ import { resolveOptions, type EngineOptions, type ResolvedOptions } from "../opt
  */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
   const resolved = resolveOptions(options);
+  try {
+    if (resolved.settings.audit !== undefined) checkLinePlace(resolved.settings.audit.to);
+  } catch (cause) {
+    throw invalidArgument("audit.to", messageOf(cause));
+  }
   return openLocalEngine(await openNode(resolved), createNodeClock(), resolved.settings);
 }
 

@@ -37,6 +37,7 @@ export function resolveRaftOptions(
   const { stateMachine, ...options } = given;
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const resolved = resolveOptions(options);
+  if (resolved.settings.audit !== undefined) throw invalidArgument("audit", "a state machine of your own has no users");
   const isFunction = typeof stateMachine === "function";
   if (isFunction && resolved.thread !== "inline")
     throw invalidArgument("stateMachine", 'a function cannot cross into a thread: name a module, or use thread: "inline"');

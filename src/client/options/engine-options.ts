@@ -12,6 +12,8 @@ import { PRIORITY_MAX } from "../../node/frames/cluster-frames.ts";
 import type { NodeOptions, PeerListener } from "../../node/context/node-options.ts";
 import { isLoopback, isWildcard, parseMemberPlaces } from "../../host/address.ts";
 import type { JoinKeys } from "../../transport/join-key.ts";
+import { resolveAudit, type AuditOptions } from "../audit/audit-options.ts";
+import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
 import { linkTls, readLinkCertificate, type LinkCertificate, type TlsOptions } from "../certificates/link-certificate.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../checks.ts";
 import { checkBootstrap, checkJoin, checkName } from "./bootstrap.ts";
@@ -200,6 +202,11 @@ export interface EngineOptions {
    * ignored.
    */
   readonly log?: ((record: LogRecord) => void) | undefined;
+  /**
+   * Writes a line of JSON for each change that a client or a user makes through this member, and
+   * for each call that is denied. Without it there is no audit log.
+   */
+  readonly audit?: AuditOptions | undefined;
 }
 
 /** The settings for the caller's thread. */
@@ -227,6 +234,7 @@ export interface EngineSettings {
   readonly linkCertificate: LinkCertificate | undefined;
   /** Says whether links between members use TLS. */
   readonly isLinkSecure: boolean;
+  readonly audit?: ThreadAuditSettings | undefined;
 }
 
 const KNOWN: ReadonlySet<string> = new Set([
@@ -252,6 +260,7 @@ const KNOWN: ReadonlySet<string> = new Set([
   "history",
   "limits",
   "log",
+  "audit",
 ]);
 const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
 const FINISH_UPGRADE_AFTER_MS = 86_400_000;
@@ -389,6 +398,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       log,
       linkCertificate,
       isLinkSecure: peer?.tls !== undefined,
+      audit: resolveAudit(options.audit),
     },
     thread,
     workerUrl: resolveWorkerUrl(options.workerUrl),

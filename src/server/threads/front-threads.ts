@@ -5,7 +5,7 @@
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { Worker } from "node:worker_threads";
-import { createEngineHandle, type EngineHandle } from "../../client/opening/attached-engine.ts";
+import { createEngineHandle, portsOf, type EngineHandle } from "../../client/opening/attached-engine.ts";
 import type { Engine } from "../../client/engine.ts";
 import { EngineError, fromWire, type WireError } from "../../errors.ts";
 import type { ListenPlace } from "../listen-addresses.ts";
@@ -103,7 +103,7 @@ export class FrontThreads {
     };
     const worker = new Worker(this.#options.entry ?? frontThreadFile(), {
       workerData: start,
-      transferList: [handle.port],
+      transferList: portsOf(handle),
       execArgv: [],
       env: {},
       name: `d-engine front end ${frontEnd}`,

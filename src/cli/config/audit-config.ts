@@ -1,0 +1,37 @@
+/** Turns settings into the option `audit` of Engine.open. */
+import type { AuditOptions, AuditRule } from "../../index.ts";
+import { usageError } from "../exit.ts";
+import type { SettingsReader } from "./settings-reader.ts";
+
+/** The list of a rule that each word of a setting adds to. */
+const LISTS: ReadonlyMap<string, keyof AuditRule> = new Map([
+  ["user", "users"],
+  ["operation", "operations"],
+  ["prefix", "prefixes"],
+  ["outcome", "outcomes"],
+] as const);
+
+/** Returns undefined without audit-log. Throws ExitError (usage). */
+export function auditOf(settings: SettingsReader): AuditOptions | undefined {
+  const to = settings.text("audit-log");
+  const omit = settings.list("audit-omit")?.map(ruleOf);
+  const bufferBytesMax = settings.number("audit-buffer-bytes", { min: 64 << 10, max: 256 << 20 });
+  const refusalsPerSecondMax = settings.number("audit-refusals-per-second", { min: 1 });
+  if (to !== undefined) return { to, omit, bufferBytesMax, refusalsPerSecondMax };
+  // Without this error, somebody could believe that there is an audit log.
+  if ((omit ?? bufferBytesMax ?? refusalsPerSecondMax) !== undefined)
+    throw usageError("a setting of the audit log is given: audit-log is needed too");
+  return undefined;
+}
+
+/** Reads a rule such as "user=a&user=b&prefix=/c/". A "%26" stands for "&", and "%2C" for ",". */
+function ruleOf(text: string): AuditRule {
+  const rule: Record<string, string[]> = {};
+  for (const [word, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
+    const list = LISTS.get(word);
+    if (list === undefined || value === "")
+      throw usageError(`audit-omit: ${JSON.stringify(text)} must have only user=, operation=, prefix= and outcome=, with values`);
+    (rule[list] ??= []).push(value);
+  }
+  return rule;
+}
