@@ -13,6 +13,7 @@ export function inspect(
     readonly status: StatusReport;
     readonly proposals: Proposals;
     readonly certificates: readonly CertificateStatus[];
+    readonly peerPortWarning: string | undefined;
     readonly featureLevels: FeatureLevelState;
     readonly laggingLearners: readonly string[];
   },
@@ -36,6 +37,7 @@ export function inspect(
     peers: transport?.traffic?.() ?? [],
     diskTimes: storage.times,
     certificates,
+    peerPortWarning: parts.peerPortWarning,
     featureLevels,
     laggingLearners,
   };

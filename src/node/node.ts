@@ -167,6 +167,7 @@ export class Node {
   };
 
   #certificates: readonly CertificateStatus[] = [];
+  #peerPortWarning: string | undefined;
   readonly #inbox = new Inbox();
   #unreachable: MemberId[] = [];
   #reachable: MemberId[] = [];
@@ -622,7 +623,8 @@ export class Node {
       changeMember: (call, now) => this.#addChange(call, now),
       announce: ({ clientAddresses }) => this.#addresses.announce(clientAddresses),
       renewLinks: ({ tls }) => this.#renewLinks(tls),
-      certificates: ({ certificates }) => {
+      certificates: ({ certificates, peerPortWarning }) => {
+        this.#peerPortWarning = peerPortWarning;
         this.#certificates = certificates;
       },
       inspect: ({ call }) => this.#onInspect(call),
@@ -653,6 +655,7 @@ export class Node {
       status: this.#status,
       proposals: this.#proposals,
       certificates: this.#certificates,
+      peerPortWarning: this.#peerPortWarning,
       laggingLearners: this.#lagging.names(),
       featureLevels: this.#levels.state(),
     };

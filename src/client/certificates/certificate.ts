@@ -149,7 +149,7 @@ export function readPem(source: string | Uint8Array, argument: string): string {
 /**
  * Returns all certificates of a text. There must be at least one. Text between them is ignored.
  */
-function certificatesOf(pem: string, argument: string): readonly X509Certificate[] {
+export function certificatesOf(pem: string, argument: string): readonly X509Certificate[] {
   const blocks = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----/g) ?? [];
   const begun = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
   if (begun === 0) throw invalidArgument(argument, "there is no certificate in it");

@@ -7,6 +7,7 @@
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { CertificateStatus, ToNode } from "../../node/context/boundary.ts";
+import { peerPortWarningOf, type PeerAdmission } from "./peer-port.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
 
 /** The time between two looks at the files. */
@@ -16,6 +17,7 @@ const SETTLE_MS = 1_000;
 
 export interface CertificatesOptions {
   readonly clock: Clock;
+  readonly peerAdmission: PeerAdmission;
   readonly tell: (message: ToNode) => void;
   readonly log: (level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string>>) => void;
 }
@@ -36,7 +38,10 @@ export class Certificates {
   readonly #options: CertificatesOptions;
   /** The certificates, each with the warning that was logged last. */
   readonly #watched = new Map<WatchedCertificate, string | undefined>();
-  #told = "[]";
+  #told = JSON.stringify({ certificates: [] });
+  #isAuthEnabled = false;
+  /** The warning about the port for members, and the authorities for which it was found. */
+  #peerPort: { readonly authorities: string; readonly warning: string | undefined } | undefined;
   #timer: Timer | undefined;
 
   constructor(options: CertificatesOptions) {
@@ -70,6 +75,14 @@ export class Certificates {
       }
     }
     return this.#watched.size;
+  }
+
+  /** While auth is on, the log and the status warn if the port for members lets users in. */
+  setAuthEnabled(isEnabled: boolean): void {
+    if (isEnabled === this.#isAuthEnabled) return;
+    this.#isAuthEnabled = isEnabled;
+    this.#peerPort = undefined;
+    this.#tell();
   }
 
   /** The engine is closing. The files are not watched any more. */
@@ -114,10 +127,24 @@ export class Certificates {
       const expires = new Date(status.expiresAtMs).toISOString();
       this.#options.log("warn", "certificates need attention", { use: status.use, reason: status.warning, expires });
     }
-    const told = JSON.stringify(certificates);
+    const peerPortWarning = this.#isAuthEnabled ? this.#checkPeerPort() : undefined;
+    const told = JSON.stringify({ certificates, peerPortWarning });
     if (told === this.#told) return;
     this.#told = told;
-    this.#options.tell({ kind: "certificates", certificates });
+    this.#options.tell({ kind: "certificates", certificates, peerPortWarning });
+  }
+
+  /** Returns the warning, and logs it if it is new. Authorities are compared only when they change. */
+  #checkPeerPort(): string | undefined {
+    const textOf = (use: CertificateStatus["use"]): string =>
+      [...this.#watched.keys()].map((watched) => (watched.use === use ? watched.authorities : "")).join("\n").trim();
+    const accepted = { members: textOf("members"), clients: textOf("clients") };
+    const authorities = JSON.stringify(accepted);
+    if (authorities === this.#peerPort?.authorities) return this.#peerPort.warning;
+    const warning = peerPortWarningOf(this.#options.peerAdmission, accepted);
+    if (warning !== undefined && warning !== this.#peerPort?.warning) this.#options.log("warn", warning, {});
+    this.#peerPort = { authorities, warning };
+    return warning;
   }
 
   #arm(delayMs: number): void {

@@ -58,6 +58,11 @@ export class WatchedCertificate {
     return this.#options.use;
   }
 
+  /** The authorities whose certificates are accepted from others, as PEM. */
+  get authorities(): string {
+    return this.#current.ca ?? "";
+  }
+
   /**
    * Looks at the files. Returns "changed" if they have changed. Then the next look may use them.
    */

@@ -1,5 +1,5 @@
 /** The calls for operators, on the data and the node of an embedded engine. */
-import type { NodeStatus } from "../../node/context/boundary.ts";
+import type { NodeInspection, NodeStatus } from "../../node/context/boundary.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
 import { checkNumber, checkOptions, describeValue } from "../checks.ts";
@@ -53,7 +53,7 @@ export class LocalMaintenance implements Maintenance {
       durable,
       alarms: [...(isFull ? [NO_SPACE_ALARM] : []), ...(this.#status.node.state.kind === "corrupt" ? [CORRUPT_ALARM] : [])],
       linkProblems,
-      warnings: warningsOf(this.#status.node, inspection.laggingLearners),
+      warnings: warningsOf(this.#status.node, inspection),
       featureLevels: inspection.featureLevels,
       certificates: inspection.certificates,
     };
@@ -99,12 +99,13 @@ export class LocalMaintenance implements Maintenance {
   }
 }
 
-function warningsOf({ state, members: { members } }: NodeStatus, laggingLearners: readonly string[]): readonly string[] {
+function warningsOf({ state, members: { members } }: NodeStatus, { laggingLearners, peerPortWarning }: NodeInspection): readonly string[] {
   const warnings = laggingLearners.map((name) => `the learner ${name} does not catch up`);
   const [voter, second] = members.filter(({ role }) => role === "voter");
   if (voter !== undefined && second === undefined && members.length > 1)
     warnings.push(`only one disk counts, because only ${voter.name} votes. Three voters can lose one`);
   if (state.kind === "starting")
     warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
+  if (peerPortWarning !== undefined) warnings.push(peerPortWarning);
   return warnings;
 }

@@ -43,8 +43,8 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   }
   if (internals.context.ended) throw new EngineError("CLOSED", "the engine is closed", {});
   // Functions cannot be sent to another thread. So only the thread that opened the node logs its
-  // messages and renews its certificates.
-  const { log: _, linkCertificate: _certificate, ...settings } = internals.context.settings;
+  // messages, renews its certificates and warns of its port.
+  const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.context.settings;
   const { audit } = internals.context;
   return { port: internals.attach(), settings: { ...settings, audit: audit && linkAuditLog(audit) } };
 }

@@ -95,8 +95,8 @@ export class EngineEnd {
     const { name, memberId: member, clusterId: cluster, durable, listening } = options.status.node;
     const { context, status } = options;
     const tell = (message: ToNode): void => context.calls.tell(message);
-    this.certificates = new Certificates({ clock: context.clock, tell, log: (...said) => status.log(...said) });
-    const { linkCertificate } = context.settings;
+    const { linkCertificate, peerAdmission = "members" } = context.settings;
+    this.certificates = new Certificates({ clock: context.clock, peerAdmission, tell, log: (...said) => status.log(...said) });
     if (linkCertificate !== undefined) {
       let shown = linkCertificate;
       const show = (renewed: Partial<LinkCertificate>): void => {

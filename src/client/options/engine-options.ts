@@ -15,6 +15,7 @@ import type { JoinKeys } from "../../transport/join-key.ts";
 import { resolveAudit, type AuditOptions } from "../audit/audit-options.ts";
 import type { ThreadAuditSettings } from "../audit/audit-writer.ts";
 import { linkTls, readLinkCertificate, type LinkCertificate, type TlsOptions } from "../certificates/link-certificate.ts";
+import type { PeerAdmission } from "../certificates/peer-port.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions, checkTimeout, describeValue } from "../checks.ts";
 import { checkBootstrap, checkJoin, checkName } from "./bootstrap.ts";
 import type { Consistency } from "../../node/context/boundary.ts";
@@ -234,6 +235,8 @@ export interface EngineSettings {
   readonly linkCertificate: LinkCertificate | undefined;
   /** Says whether links between members use TLS. */
   readonly isLinkSecure: boolean;
+  /** Who is let in at the port for members. Only the thread that opened the node has it. */
+  readonly peerAdmission?: PeerAdmission | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
 }
 
@@ -398,11 +401,18 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       log,
       linkCertificate,
       isLinkSecure: peer?.tls !== undefined,
+      peerAdmission: admissionOf(options.peer),
       audit: resolveAudit(options.audit),
     },
     thread,
     workerUrl: resolveWorkerUrl(options.workerUrl),
   };
+}
+
+function admissionOf(peer: PeerOptions | undefined): PeerAdmission {
+  if (peer === undefined || peer.joinKey !== undefined) return "members";
+  if (peer.tls === undefined || peer.tls.rejectUnauthorized === false) return "anybody";
+  return (peer.tls.certNames ?? peer.tls.certHosts) === undefined ? "authority" : "members";
 }
 
 function isRecord(value: unknown): boolean {

@@ -144,7 +144,7 @@ export type ToNode =
    * Tells how the certificates of this process stand, for everybody who inspects the node. It is
    * not answered.
    */
-  | { readonly kind: "certificates"; readonly certificates: readonly CertificateStatus[] }
+  | { readonly kind: "certificates"; readonly certificates: readonly CertificateStatus[]; readonly peerPortWarning?: string | undefined }
   /** Asks for another leader. If `to` is undefined, the member whose log is furthest is to lead. */
   | { readonly kind: "moveLeader"; readonly call: CallId; readonly to: string | undefined; readonly timeoutMs: number }
   /**
@@ -292,6 +292,8 @@ export interface NodeInspection {
   /** Undefined where there is no disk. */
   readonly diskTimes: { readonly sync: CallTimes; readonly commit: CallTimes } | undefined;
   readonly certificates: readonly CertificateStatus[];
+  /** Says, while auth is on, that the port for members lets others in too. */
+  readonly peerPortWarning: string | undefined;
   readonly featureLevels: FeatureLevelState;
   /** The names of the learners that do not catch up. Only a leader knows them. */
   readonly laggingLearners: readonly string[];
