@@ -37,7 +37,8 @@ export function refusalByRules(
   { names, hosts, revoked }: CertificateRules,
 ): string | undefined {
   if (certificate === undefined) return names === undefined && hosts === undefined ? undefined : "no certificate was shown";
-  if (names !== undefined && !names.includes(commonNameOf(certificate))) return "the common name of its certificate is not allowed";
+  if (names !== undefined && !names.includes(commonNameOf(certificate)))
+    return "the common name of its certificate is not allowed";
   if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host)))
     return "its certificate names no host that is allowed";
   for (let each: X509Certificate | undefined = certificate; each !== undefined; each = above(each))

@@ -137,7 +137,10 @@ export class Certificates {
   /** Returns the warning, and logs it if it is new. Authorities are compared only when they change. */
   #checkPeerPort(): string | undefined {
     const textOf = (use: CertificateStatus["use"]): string =>
-      [...this.#watched.keys()].map((watched) => (watched.use === use ? watched.authorities : "")).join("\n").trim();
+      [...this.#watched.keys()]
+        .map((watched) => (watched.use === use ? watched.authorities : ""))
+        .join("\n")
+        .trim();
     const accepted = { members: textOf("members"), clients: textOf("clients") };
     const authorities = JSON.stringify(accepted);
     if (authorities === this.#peerPort?.authorities) return this.#peerPort.warning;

@@ -99,7 +99,10 @@ export class LocalMaintenance implements Maintenance {
   }
 }
 
-function warningsOf({ state, members: { members } }: NodeStatus, { laggingLearners, peerPortWarning }: NodeInspection): readonly string[] {
+function warningsOf(
+  { state, members: { members } }: NodeStatus,
+  { laggingLearners, peerPortWarning }: NodeInspection,
+): readonly string[] {
   const warnings = laggingLearners.map((name) => `the learner ${name} does not catch up`);
   const [voter, second] = members.filter(({ role }) => role === "voter");
   if (voter !== undefined && second === undefined && members.length > 1)

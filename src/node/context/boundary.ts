@@ -144,7 +144,11 @@ export type ToNode =
    * Tells how the certificates of this process stand, for everybody who inspects the node. It is
    * not answered.
    */
-  | { readonly kind: "certificates"; readonly certificates: readonly CertificateStatus[]; readonly peerPortWarning?: string | undefined }
+  | {
+      readonly kind: "certificates";
+      readonly certificates: readonly CertificateStatus[];
+      readonly peerPortWarning?: string | undefined;
+    }
   /** Asks for another leader. If `to` is undefined, the member whose log is furthest is to lead. */
   | { readonly kind: "moveLeader"; readonly call: CallId; readonly to: string | undefined; readonly timeoutMs: number }
   /**

@@ -46,7 +46,13 @@ const kinds: ReadonlyMap<string, number> = new Map([
 ]);
 
 /** The names of fields whose values are secret. */
-export const CREDENTIAL_NAMES: ReadonlySet<string> = new Set(["authorization", "proxy-authorization", "cookie", "set-cookie", "token"]);
+export const CREDENTIAL_NAMES: ReadonlySet<string> = new Set([
+  "authorization",
+  "proxy-authorization",
+  "cookie",
+  "set-cookie",
+  "token",
+]);
 
 /** Returns the HeaderName of a name in lower case. */
 export function headerNameOf(name: string): number {

@@ -7,7 +7,15 @@ import { decodeProto } from "../../api/codec/message-codec.ts";
 import { messageToJson } from "../../api/codec/json-codec.ts";
 import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
-import { MessageQueue, LongMessage, parseTimeout, RpcError, GrpcStatus, type CallPeer, type MessageListener } from "../../rpc/index.ts";
+import {
+  MessageQueue,
+  LongMessage,
+  parseTimeout,
+  RpcError,
+  GrpcStatus,
+  type CallPeer,
+  type MessageListener,
+} from "../../rpc/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { Credentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";

@@ -1,0 +1,165 @@
+/** Tests the audit log on real files and pipes, without an engine. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import * as fs from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { temporaryDirectory } from "../../cli/test/processes.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
+import type { AuditEvent } from "./audit-line.ts";
+import type { AuditLog } from "./audit-log.ts";
+import { resolveAudit, type AuditOptions } from "./audit-options.ts";
+import { createAuditLog, linkAuditLog } from "./audit-writer.ts";
+
+const LINUX = { skip: process.platform === "linux" ? false : "it needs /dev/full and mkfifo", timeout: 20_000 };
+const clock = createNodeClock();
+
+function put(key: string, more: Partial<AuditEvent> = {}): AuditEvent {
+  return { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: Buffer.from(key) }], outcome: "ok", ...more };
+}
+
+function opened(context: TestContext, options: Partial<AuditOptions> = {}) {
+  const file = path.join(temporaryDirectory(context), "audit");
+  const warnings: string[] = [];
+  const warn = (message: string, fields: object): void => void warnings.push(`${message} ${JSON.stringify(fields)}`);
+  const log: AuditLog = createAuditLog(resolveAudit({ to: file, ...options })!, { clock, member: "n1", warn });
+  context.after(() => log.close(0));
+  return { file, warnings, log };
+}
+
+function parsed(text: string): any[] {
+  return text.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line)]));
+}
+
+function linesIn(file: string): any[] {
+  return fs.existsSync(file) ? parsed(fs.readFileSync(file, "utf8")) : [];
+}
+
+async function until(isDone: () => boolean): Promise<void> {
+  while (!isDone()) await sleep(10);
+}
+
+test("A line has the whole call, and long keys, long lists and long names are cut", async (context) => {
+  const { log, file } = opened(context);
+  log.record(put('a\n"b', { revision: 7 }));
+  const keys = [{ key: Uint8Array.of(255), end: Buffer.alloc(1 << 20, "z") }, ...Array(99).fill({ key: Buffer.from("k") })];
+  log.record(put("", { keys, user: "u".repeat(10_000), outcome: "denied", code: "PERMISSION_DENIED" }));
+  await log.close(5_000);
+  const [{ time, ...first }, second] = linesIn(file);
+  assert.ok(Math.abs(Date.parse(time) - Date.now()) < 60_000);
+  const call = { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: 'a\n"b' }], revision: 7, outcome: "ok" };
+  assert.deepEqual(first, { member: "n1", ...call });
+  assert.deepEqual(second.keys[0], { keyBase64: "/w==", end: "z".repeat(256), cut: true });
+  assert.deepEqual([second.keys.length, second.moreKeys, second.user.length], [16, 84, 256]);
+  if (process.platform !== "win32") assert.equal(fs.statSync(file).mode & 0o777, 0o600);
+});
+
+test("A rule leaves out only lines that match all of it, and no line with a key beyond its prefixes", async (context) => {
+  const { log, file } = opened(context, {
+    omit: [{ users: ["ada"], prefixes: ["a/"], outcomes: ["ok"] }, { operations: ["X"] }],
+  });
+  const range = (end: string): Partial<AuditEvent> => ({ keys: [{ key: Buffer.from("a/"), end: Buffer.from(end) }] });
+  const omitted = [put("a/1"), put("", range("a0")), put("", range("a/z")), put("b", { operation: "X" })];
+  const kept = [
+    put("a"),
+    put("a/1", { user: "bob" }),
+    put("a/1", { user: undefined }),
+    put("a/1", { outcome: "denied" }),
+    put("", { keys: [] }),
+    put("", { keys: [{ key: Buffer.from("a/1") }, { key: Buffer.from("b") }] }),
+    ...["a1", "a00", "\0"].map((end) => put("", range(end))),
+  ];
+  for (const event of omitted) log.record({ ...event, revision: -1 });
+  for (const [revision, event] of kept.entries()) log.record({ ...event, revision });
+  await log.close(5_000);
+  assert.deepEqual(
+    linesIn(file).map(({ revision }) => revision),
+    [...kept.keys()],
+  );
+});
+
+test("Options that would leave out everything, or that are misspelt, are refused", () => {
+  for (const omit of [
+    [{}],
+    [{ users: [] }],
+    [{ user: ["a"] }],
+    [{ users: "a" }],
+    [{ outcomes: ["good"] }],
+    [null],
+    [undefined],
+    {},
+  ])
+    assert.throws(() => resolveAudit({ to: "stdout", omit: omit as never }), { code: "INVALID_ARGUMENT" });
+  for (const options of [{}, null, "file"]) assert.throws(() => resolveAudit(options as never), { code: "INVALID_ARGUMENT" });
+});
+
+test("After the file was moved away, lines go to a new one without a signal", { timeout: 20_000 }, async (context) => {
+  const { log, file } = opened(context);
+  log.record(put("one"));
+  await until(() => linesIn(file).length === 1);
+  fs.renameSync(file, `${file}.1`);
+  log.record(put("two"));
+  await log.close(5_000);
+  assert.deepEqual(
+    [`${file}.1`, file].map((each) => linesIn(each).map(({ keys }) => keys[0].key)),
+    [["one"], ["two"]],
+  );
+});
+
+test("A flood of refusals is counted, and pushes out no change, also from another thread's log", async (context) => {
+  const { log, file } = opened(context, { refusalsPerSecondMax: 10 });
+  const other = createAuditLog(linkAuditLog(log), { clock, member: "n1", warn: assert.fail });
+  for (let i = 0; i < 1_000; i++) other.record(put("a", { outcome: "unauthenticated" }));
+  other.record(put("change"));
+  await other.close(0);
+  await log.close(5_000);
+  const lines = linesIn(file);
+  const refusals = lines.filter(({ outcome }) => outcome === "unauthenticated").length;
+  // The flood may reach into a next second.
+  assert.ok(refusals >= 10 && refusals <= 20, String(refusals));
+  assert.deepEqual([lines.at(-2).keys[0].key, lines.at(-1).droppedLines], ["change", 1_000 - refusals]);
+});
+
+test("On a full disk lines wait up to the bound, and the rest is told when there is room again", LINUX, async (context) => {
+  const { log, file, warnings } = opened(context, { bufferBytesMax: 65_536 });
+  fs.symlinkSync("/dev/full", file);
+  for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
+  await until(() => warnings.length > 0);
+  assert.match(warnings[0]!, /cannot be written.*ENOSPC/);
+  fs.unlinkSync(file);
+  await until(() => linesIn(file).at(-1)?.droppedLines !== undefined);
+  const lines = linesIn(file);
+  assert.ok(fs.statSync(file).size < 66_000);
+  assert.equal(lines.length - 1 + lines.at(-1).droppedLines, 2_000);
+  assert.equal(log.droppedLines, lines.at(-1).droppedLines);
+  assert.match(warnings[1]!, /has dropped lines/);
+});
+
+test("A pipe that nobody reads loses no line within the bound, and a closed one delays no end", LINUX, async (context) => {
+  const { log, file, warnings } = opened(context);
+  execFileSync("mkfifo", [file]);
+  const reader = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK);
+  // These are several times what a pipe holds.
+  for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
+  await sleep(100);
+  let text = "";
+  const buffer = Buffer.alloc(50_000);
+  await until(() => {
+    try {
+      text += buffer.toString("utf8", 0, fs.readSync(reader, buffer));
+    } catch {
+      // The pipe is empty at the moment.
+    }
+    return text.includes('"1999"') && text.endsWith("\n");
+  });
+  assert.deepEqual(
+    parsed(text).map(({ keys }) => Number(keys[0].key)),
+    [...Array(2_000).keys()],
+  );
+  fs.closeSync(reader);
+  log.record(put("last"));
+  await until(() => warnings.length > 0);
+  await log.close(50);
+  assert.match(warnings.join("\n"), /EPIPE.*\n.*not complete.*"unwrittenLines":1/);
+});
