@@ -125,7 +125,7 @@ const node = {
   limits: undefined,
   log: undefined,
 } satisfies Undefined<RaftNodeOptions>;
-const engineOptions: Undefined<EngineOptions> = { ...node, store: undefined, history: undefined };
+const engineOptions: Undefined<EngineOptions> = { ...node, store: undefined, history: undefined, audit: undefined };
 
 async function inDirectory(body: (directory: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-undefined-"));
