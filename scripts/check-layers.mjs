@@ -105,6 +105,7 @@ const parts = {
     "answer-room.ts": "few-at-a-time.ts",
     "few-at-a-time.ts": "",
     "intervals.ts": "",
+    "refused-logins.ts": "",
     schema: "",
     "versions.ts": "",
     codec: "schema",

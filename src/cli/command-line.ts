@@ -61,6 +61,11 @@ export class CommandLine {
     this.rest = rest;
   }
 
+  /** Returns the same command line with one more option. */
+  with(name: string, value: string): CommandLine {
+    return new CommandLine(new Map(this.#values).set(name, value), this.#words, this.rest);
+  }
+
   /** Says whether an option was given, even if it was given as --flag=false. */
   has(name: string): boolean {
     return this.#values.has(name);

@@ -1,4 +1,5 @@
 /** The exit codes of the program, and the error that carries one. */
+import { isDenied, isPasswordRefused, isTokenRefused } from "../api/refused-logins.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 
@@ -35,6 +36,16 @@ export function usageError(message: string): ExitError {
   return new ExitError(EXIT.usage, message);
 }
 
+/** Tells whether a server has refused the token, the password or the user's rights. */
+export function isAccessRefused(error: unknown): boolean {
+  return isDenied(error) || isTokenRefused(error) || isPasswordRefused(error);
+}
+
+/** The text of etcd for a call without a login does not say what is missing. */
+export function withLoginRemedy(message: string): string {
+  return message.endsWith("user name is empty") ? `${message} (auth is on: log in with --user, or give --token)` : message;
+}
+
 /**
  * Returns the message and the exit code for an error. `isWrite` says that the call may have
  * changed something.
@@ -42,6 +53,7 @@ export function usageError(message: string): ExitError {
 export function exitOf(error: unknown, isWrite: boolean): ExitError {
   if (error instanceof ExitError) return error;
   if (error instanceof RpcError) {
+    if (isAccessRefused(error)) return new ExitError(EXIT.refused, withLoginRemedy(error.message), { cause: error });
     const isUnanswered =
       error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.DEADLINE_EXCEEDED || error.code === GrpcStatus.CANCELLED;
     // An error inside the server, or on the way back, does not tell whether the call was done.

@@ -8,6 +8,7 @@ import { helpOf, nearest, parseCommandLine, type OptionSpec } from "./command-li
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "./command.ts";
 import { SETTINGS } from "./config/settings.ts";
 import { EXIT, exitOf, usageError, type ExitCode } from "./exit.ts";
+import { withPassword } from "./login.ts";
 import { REMOTE_OPTIONS } from "./remote.ts";
 
 /** Commands that change nothing. If their answer is lost, nothing can have been done. */
@@ -24,6 +25,11 @@ const READS: ReadonlySet<string> = new Set([
   "endpoint health",
   "endpoint hashkv",
   "snapshot save",
+  "user get",
+  "user list",
+  "role get",
+  "role list",
+  "auth status",
 ]);
 
 /**
@@ -57,7 +63,7 @@ export async function runProgram(args: readonly string[], world: World): Promise
     // Checks the output format first, so that no command does its work and then cannot print the
     // answer.
     if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, world);
-    return await command.run(line, world);
+    return await command.run(await withPassword(line, command.spec.options, world), world);
   } catch (error) {
     const { code, message } = exitOf(error, command !== undefined && !READS.has(command.spec.name));
     if ((await command?.fail?.(message, args, world)) === true) return code;

@@ -6,13 +6,15 @@ import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type World } from "./command.ts";
 import { readFileSync } from "node:fs";
 import type { ConnectionOptions } from "node:tls";
-import { untypedMethod } from "../api/codec/client-methods.ts";
+import { clientMethod, untypedMethod } from "../api/codec/client-methods.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "../api/schema/messages.ts";
 import type { SERVICES } from "../api/schema/tables.ts";
-import { RpcClient, type ClientCall, type Method, type MethodKind } from "../rpc/index.ts";
+import { RpcClient, type Method, type MethodKind } from "../rpc/index.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 import { durationMs } from "./duration.ts";
 import { usageError } from "./exit.ts";
+import { LOGIN_OPTIONS, loginOf, type CommandLogin } from "./login.ts";
+import { CommandTokens } from "./tokens.ts";
 
 /** The options of every command that talks to a server. */
 export const REMOTE_OPTIONS: readonly OptionSpec[] = [
@@ -32,6 +34,7 @@ export const REMOTE_OPTIONS: readonly OptionSpec[] = [
   { name: "cert", kind: "text", value: "FILE", help: "Shows this certificate to the server. Default: ETCDCTL_CERT" },
   { name: "key", kind: "text", value: "FILE", help: "The key of --cert. Default: ETCDCTL_KEY" },
   { name: "insecure-skip-tls-verify", kind: "flag", help: "Trusts any server, whatever certificate it has" },
+  ...LOGIN_OPTIONS,
 ];
 
 const DEFAULT_ENDPOINT = "127.0.0.1:2379";
@@ -61,6 +64,7 @@ export class Remote {
   readonly timeoutMs: number;
   readonly #client: RpcClient;
   readonly #signal: AbortSignal;
+  readonly #tokens: CommandTokens;
 
   constructor(options: {
     readonly endpoints: readonly string[];
@@ -68,6 +72,7 @@ export class Remote {
     /** Ends the calls that have no signal of their own. */
     readonly signal: AbortSignal;
     readonly tls?: ConnectionOptions | undefined;
+    readonly login?: CommandLogin | undefined;
   }) {
     this.endpoints = options.endpoints;
     this.timeoutMs = options.timeoutMs;
@@ -79,6 +84,10 @@ export class Remote {
       memoryBytesMax: MESSAGE_BYTES_MAX * 2,
       connectionMemoryBytesMax: MESSAGE_BYTES_MAX * 2,
       tls: options.tls,
+    });
+    this.#tokens = new CommandTokens(options.login, async (user) => {
+      const method = clientMethod("etcdserverpb.Auth", "Authenticate");
+      return (await this.#client.unary(method, user, { timeoutMs: this.timeoutMs })).token;
     });
   }
 
@@ -94,38 +103,48 @@ export class Remote {
   ): Promise<ProtoMessage<Row<Service, Name>[2]>> {
     const { signal = this.#signal, timeoutMs = this.timeoutMs } = options;
     const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
-    return this.#client.unary(method, request, {
-      ...(Number.isFinite(timeoutMs) ? { timeoutMs } : {}),
-      ...(signal === null ? {} : { signal }),
-    });
-  }
-
-  /** Begins a call that has a stream of responses. */
-  stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream"> & string>(
-    service: Service,
-    name: Name,
-    request: MessageInit<Row<Service, Name>[1]>,
-    options: { readonly signal?: AbortSignal } = {},
-  ): ClientCall<unknown, ProtoMessage<Row<Service, Name>[2]>> {
-    return this.#client.serverStream(
-      untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "serverStream">,
-      request,
-      options,
+    return this.#tokens.use(signal ?? undefined, (headers) =>
+      this.#client.unary(method, request, {
+        headers,
+        ...(Number.isFinite(timeoutMs) ? { timeoutMs } : {}),
+        ...(signal === null ? {} : { signal }),
+      }),
     );
   }
 
-  /** Begins a call with a stream in each direction. */
-  talk<Service extends keyof Services, Name extends MethodOf<Service, "bidi"> & string>(
+  /**
+   * Makes a call that sends one request and has a stream of responses. Throws an RpcError. A watch
+   * tells in a response that its token is refused: `check` sees the first one, and throws that.
+   */
+  async *stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream" | "bidi"> & string>(
     service: Service,
     name: Name,
-    options: { readonly signal?: AbortSignal } = {},
-  ): ClientCall<MessageInit<Row<Service, Name>[1]>, ProtoMessage<Row<Service, Name>[2]>> {
-    const method = untypedMethod(service, name) as Method<
-      MessageInit<Row<Service, Name>[1]>,
-      ProtoMessage<Row<Service, Name>[2]>,
-      "bidi"
-    >;
-    return this.#client.stream(method, options);
+    request: MessageInit<Row<Service, Name>[1]>,
+    { signal, check }: { readonly signal: AbortSignal; check?(this: void, first: ProtoMessage<Row<Service, Name>[2]>): void },
+  ): AsyncGenerator<ProtoMessage<Row<Service, Name>[2]>, void> {
+    type Response = ProtoMessage<Row<Service, Name>[2]>;
+    const method = untypedMethod(service, name) as Method<unknown, Response, "serverStream"> | Method<unknown, Response, "bidi">;
+    const { call, responses, first } = await this.#tokens.use(signal, async (headers) => {
+      const options = { signal, headers };
+      const call =
+        method.kind === "bidi" ? this.#client.stream(method, options) : this.#client.serverStream(method, request, options);
+      if (method.kind === "bidi") call.send(request);
+      const responses = call[Symbol.asyncIterator]();
+      try {
+        const first = await responses.next();
+        if (first.done !== true) check?.(first.value);
+        return { call, responses, first };
+      } catch (error) {
+        call.cancel();
+        throw error;
+      }
+    });
+    try {
+      for (let next = first; next.done !== true; next = await responses.next()) yield next.value;
+    } finally {
+      await responses.return?.();
+      call.cancel();
+    }
   }
 
   async close(): Promise<void> {
@@ -144,8 +163,9 @@ export function remoteOf(
   const found = endpoints ?? splitEndpoints(listed);
   if (found.length === 0) throw usageError("--endpoints: none is given");
   const tls = tlsOf(line, environment);
+  const login = loginOf(line, environment);
   try {
-    return new Remote({ endpoints: found, timeoutMs: timeoutOf(line), tls, signal });
+    return new Remote({ endpoints: found, timeoutMs: timeoutOf(line), tls, login, signal });
   } catch (error) {
     throw usageError(`--endpoints: ${messageOf(error)}`);
   }

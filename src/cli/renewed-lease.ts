@@ -5,10 +5,11 @@
  * the lease up when a tenth of the time to live is left. That time counts from the moment at which
  * the last successful renewal was sent.
  */
+import { messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import type { OptionSpec } from "./command-line.ts";
 import type { World } from "./command.ts";
-import { EXIT, ExitError, usageError } from "./exit.ts";
+import { EXIT, ExitError, isAccessRefused, usageError, withLoginRemedy } from "./exit.ts";
 import { pause } from "./pause.ts";
 import type { Remote } from "./remote.ts";
 
@@ -23,6 +24,7 @@ export const TTL_OPTION: OptionSpec = {
 const TTL_SECONDS = 10;
 const RETRY_MS = 200;
 const LOST_MS = 500;
+const NOT_RENEWED = "its lease could not be renewed in time";
 /** The lease is given up when this share of its time to live is left. */
 const GIVEN_UP_EARLY = 0.1;
 
@@ -36,7 +38,7 @@ export class RenewedLease {
   readonly #remote: Remote;
   readonly #controller = new AbortController();
   readonly #released = new AbortController();
-  #isLost = false;
+  #loss: string | undefined;
   #expiresAt: number;
   #ttlMs: number;
 
@@ -64,7 +66,12 @@ export class RenewedLease {
   }
 
   get isLost(): boolean {
-    return this.#isLost;
+    return this.#loss !== undefined;
+  }
+
+  /** Returns the error that says why the lock or the election with this name was lost. */
+  lost(name: string): ExitError {
+    return new ExitError(EXIT.refused, `${name} was lost: ${this.#loss ?? NOT_RENEWED}`);
   }
 
   /** Returns the milliseconds until others may take over. */
@@ -100,7 +107,7 @@ export class RenewedLease {
     this.#released.abort();
     // No server has answered while there was time. So this process does not wait as long once more
     // before it ends.
-    const timeoutMs = this.#isLost ? LOST_MS : this.#remote.timeoutMs;
+    const timeoutMs = this.isLost ? LOST_MS : this.#remote.timeoutMs;
     await this.#remote
       .call("etcdserverpb.Lease", "LeaseRevoke", { ID: this.lease }, { signal: null, timeoutMs })
       .catch(() => undefined);
@@ -114,7 +121,11 @@ export class RenewedLease {
       const askedAt = performance.now();
       const timeoutMs = Math.min(this.#keptMs, this.#ttlMs / 3);
       if (timeoutMs <= 0) return this.#lose();
-      const ttl = await renew(this.#remote, this.lease, timeoutMs, this.#released.signal).catch(() => undefined);
+      const ttl = await renew(this.#remote, this.lease, timeoutMs, this.#released.signal).catch((error: unknown) => {
+        if (isAccessRefused(error)) this.#lose(`its lease may not be renewed: ${withLoginRemedy(messageOf(error))}`);
+        return undefined;
+      });
+      if (this.isLost) return;
       isAnswered = ttl !== undefined;
       if (ttl === undefined) continue;
       if (ttl <= 0) return this.#lose();
@@ -123,8 +134,8 @@ export class RenewedLease {
     }
   }
 
-  #lose(): void {
-    this.#isLost = true;
+  #lose(loss: string = NOT_RENEWED): void {
+    this.#loss = loss;
     this.#controller.abort();
   }
 }
@@ -159,10 +170,8 @@ async function grant(
  * gone. Rejects if there is no answer in time.
  */
 export async function renew(remote: Remote, lease: string, timeoutMs: number, signal: AbortSignal): Promise<number> {
-  const call = remote.talk("etcdserverpb.Lease", "LeaseKeepAlive", {
-    signal: AbortSignal.any([signal, AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)))]),
-  });
-  call.send({ ID: lease });
-  for await (const { TTL } of call) return TTL;
+  const limited = AbortSignal.any([signal, AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)))]);
+  for await (const { TTL } of remote.stream("etcdserverpb.Lease", "LeaseKeepAlive", { ID: lease }, { signal: limited }))
+    return TTL;
   throw new ExitError(EXIT.unavailable, "the server ended the stream");
 }

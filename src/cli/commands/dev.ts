@@ -5,6 +5,7 @@ import { createInterface } from "node:readline";
 import { parseCommandLine } from "../command-line.ts";
 import type { ProgramCommand, World } from "../command.ts";
 import { EXIT, exitOf, usageError } from "../exit.ts";
+import { withPassword } from "../login.ts";
 import { freeAddresses } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
@@ -147,8 +148,11 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
     ...world,
     environment,
     get stdin(): never {
-      throw usageError("the prompt uses standard input: write the value as a word, or use another terminal with --endpoints");
+      throw usageError(
+        "the prompt uses standard input: write values and passwords as words, or use another terminal with --endpoints",
+      );
     },
   };
-  await command.run(parseCommandLine(command.spec, words.slice(command.spec.name.split(" ").length)), inner);
+  const line = parseCommandLine(command.spec, words.slice(command.spec.name.split(" ").length));
+  await command.run(await withPassword(line, command.spec.options, inner), inner);
 }

@@ -1,10 +1,15 @@
 import { encodeText } from "../../host/text.ts";
+import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
-import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
+import { EXIT, usageError, type ExitCode } from "../exit.ts";
 import { RenewedLease, TTL_OPTION } from "../renewed-lease.ts";
 import { jsonBytes, shown } from "../output.ts";
+import { pause } from "../pause.ts";
 import { REMOTE_OPTIONS, withRemote, type Remote } from "../remote.ts";
-import { lost } from "./lock.ts";
+
+/** If the stream is lost, or ends with its token, another one is tried for this long. */
+const RESUME_MS = 30_000;
+const RETRY_MS = 200;
 
 export const elect: ProgramCommand = {
   spec: {
@@ -35,23 +40,37 @@ export const elect: ProgramCommand = {
   },
 };
 
-async function observe(remote: Remote, name: string, json: boolean, world: World): Promise<ExitCode> {
-  try {
-    for await (const { kv } of remote.stream(
-      "v3electionpb.Election",
-      "Observe",
-      { name: encodeText(name) },
-      { signal: world.signal },
-    )) {
-      if (kv === undefined) continue;
-      const leader = { key: jsonBytes(kv.key), value: jsonBytes(kv.value) };
-      await world.print(json ? `${JSON.stringify(leader)}\n` : `${shown(kv.key)}\n${shown(kv.value)}\n`);
+async function observe(remote: Remote, election: string, json: boolean, world: World): Promise<ExitCode> {
+  const { signal } = world;
+  const name = encodeText(election);
+  let shownRevision = 0;
+  /** When a stream was last lost that a server had served. */
+  let lostAt: number | undefined;
+  while (!signal.aborted) {
+    let isServed = false;
+    try {
+      // An etcd ends a stream that it refuses without a word. This call is told the reason.
+      await remote.call("v3electionpb.Election", "Leader", { name }).catch((error: unknown) => {
+        if (!RpcError.is(error) || !error.message.endsWith("election: no leader")) throw error;
+      });
+      isServed = true;
+      for await (const { kv } of remote.stream("v3electionpb.Election", "Observe", { name }, { signal })) {
+        // A new stream begins with the leader that was shown last.
+        if (kv === undefined || kv.mod_revision === shownRevision) continue;
+        shownRevision = kv.mod_revision;
+        const leader = { key: jsonBytes(kv.key), value: jsonBytes(kv.value) };
+        await world.print(json ? `${JSON.stringify(leader)}\n` : `${shown(kv.key)}\n${shown(kv.value)}\n`);
+      }
+      throw new RpcError(GrpcStatus.UNAVAILABLE, "the server ended the stream");
+    } catch (error) {
+      if (signal.aborted) break;
+      if (isServed) lostAt = performance.now();
+      const isGone = RpcError.is(error) && error.code === GrpcStatus.UNAVAILABLE;
+      if (!isGone || lostAt === undefined || performance.now() - lostAt > RESUME_MS) throw error;
+      await pause(RETRY_MS, signal);
     }
-    throw new ExitError(EXIT.unavailable, "the server ended the stream");
-  } catch (error) {
-    if (world.signal.aborted) return EXIT.done;
-    throw error;
   }
+  return EXIT.done;
 }
 
 async function campaign(
@@ -69,14 +88,14 @@ async function campaign(
       )
       .catch((error: unknown) => {
         if (world.signal.aborted) return undefined;
-        throw held.isLost ? lost(name) : error;
+        throw held.isLost ? held.lost(name) : error;
       });
     if (answer === undefined) return EXIT.no;
     const key = answer.leader?.key ?? new Uint8Array(0);
     const leader = { key: jsonBytes(key), value, token: answer.leader?.rev };
     await world.print(json ? `${JSON.stringify(leader)}\n` : `${shown(key)}\n${value}\n`);
     await held.ended;
-    if (held.isLost) throw lost(name);
+    if (held.isLost) throw held.lost(name);
     return EXIT.done;
   } finally {
     await held.release();

@@ -1,5 +1,6 @@
 import { encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, remoteOf, splitEndpoints, type Remote } from "../remote.ts";
+import { isDenied, isTokenRefused } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
 import { isJson, type ProgramCommand, type World } from "../command.ts";
@@ -131,6 +132,18 @@ export function statusJson({
 }
 
 const HEALTH_KEY = encodeText("health");
+
+/** Whoever may not read the key makes another call that needs a majority. */
+async function askMajority(remote: Remote): Promise<void> {
+  try {
+    await remote.call("etcdserverpb.KV", "Range", { key: HEALTH_KEY });
+  } catch (error) {
+    if (isDenied(error)) await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
+    else if (isTokenRefused(error)) await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+    else throw error;
+  }
+}
+
 export const endpointHealth: ProgramCommand = {
   spec: {
     name: "endpoint health",
@@ -139,7 +152,7 @@ export const endpointHealth: ProgramCommand = {
     options: [CLUSTER_OPTION, ...ASKING_OPTIONS],
   },
   run: async (line, world) => {
-    const found = await atEach(line, world, (remote) => remote.call("etcdserverpb.KV", "Range", { key: HEALTH_KEY }));
+    const found = await atEach(line, world, askMajority);
     if (isJson(line, world))
       await world.print(
         `${JSON.stringify(found.map(({ endpoint, error, tookMs }) => ({ endpoint, healthy: error === undefined, tookMs: Math.round(tookMs * 10) / 10, ...(error === undefined ? {} : { error }) })))}\n`,

@@ -1,5 +1,6 @@
 /** All commands, in the order of the help. */
 import type { ProgramCommand } from "../command.ts";
+import { authCommands } from "./auth.ts";
 import { certsCommands } from "./certs.ts";
 import { checkPerf } from "./check-perf.ts";
 import { compact } from "./compact.ts";
@@ -19,11 +20,13 @@ import { locks } from "./locks.ts";
 import { tree } from "./tree.ts";
 import { put } from "./put.ts";
 import { recover } from "./recover.ts";
+import { roleCommands } from "./role.ts";
 import { serve } from "./serve.ts";
 import { snapshotSave } from "./snapshot-save.ts";
 import { snapshotRestore, snapshotStatus } from "./snapshot-file.ts";
 import { txn } from "./txn.ts";
 import { upgradeFinish } from "./upgrade.ts";
+import { userCommands } from "./user.ts";
 import { version } from "./version.ts";
 import { watch } from "./watch.ts";
 
@@ -55,6 +58,9 @@ export const commands: readonly ProgramCommand[] = [
   snapshotRestore,
   recover,
   compact,
+  ...userCommands,
+  ...roleCommands,
+  ...authCommands,
   ...certsCommands,
   checkPerf,
   devOf(() => commands),

@@ -30,12 +30,12 @@ export const lock: ProgramCommand = {
           .ask(() => remote.call("v3lockpb.Lock", "Lock", request, { signal: held.signal, timeoutMs: Number.POSITIVE_INFINITY }))
           .catch((error: unknown) => {
             if (world.signal.aborted) return undefined;
-            throw held.isLost ? lost(name) : error;
+            throw held.isLost ? held.lost(name) : error;
           });
         if (answer === undefined) return EXIT.no;
         const { kvs } = await held.ask(() => remote.call("etcdserverpb.KV", "Range", { key: answer.key }));
         const token = kvs[0]?.create_revision;
-        if (token === undefined) throw lost(name);
+        if (token === undefined) throw held.lost(name);
         if (line.rest.length === 0) {
           await printAnswer(line, world, { key: jsonBytes(answer.key), token }, `${shown(answer.key)}\n`);
           await held.ended;
@@ -44,7 +44,7 @@ export const lock: ProgramCommand = {
           const code = await runHeld(line.rest, variables, held, world);
           if (!held.isLost) return code as ExitCode;
         }
-        if (held.isLost) throw lost(name);
+        if (held.isLost) throw held.lost(name);
         return EXIT.done;
       } finally {
         await held.release();
@@ -52,10 +52,6 @@ export const lock: ProgramCommand = {
     });
   },
 };
-
-/** The error of a lock or an election that was lost. */
-export const lost = (name: string): ExitError =>
-  new ExitError(EXIT.refused, `${name} was lost: its lease could not be renewed in time`);
 
 /** Runs the command while the lock is held. Resolves with the exit code of the command. */
 async function runHeld(

@@ -1,5 +1,6 @@
+import { isDenied } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
+import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
 import { statusJson } from "./endpoint.ts";
 import { isJson, type ProgramCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -17,6 +18,17 @@ function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefine
   ];
 }
 
+/** Resolves with undefined if the user may not read all keys. */
+async function countKeys(remote: Remote): Promise<number | undefined> {
+  const request = { key: Uint8Array.of(0), range_end: Uint8Array.of(0), count_only: true, serializable: true };
+  try {
+    return (await remote.call("etcdserverpb.KV", "Range", request)).count;
+  } catch (error) {
+    if (isDenied(error)) return undefined;
+    throw error;
+  }
+}
+
 export const status: ProgramCommand = {
   spec: {
     name: "status",
@@ -31,12 +43,7 @@ export const status: ProgramCommand = {
       if (!/[^0]/.test(answer.header?.cluster_id ?? ""))
         throw new ExitError(EXIT.unavailable, [...answer.errors, ...answer.warnings].join("; "));
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
-      const { kvs: _, count } = await remote.call("etcdserverpb.KV", "Range", {
-        key: Uint8Array.of(0),
-        range_end: Uint8Array.of(0),
-        count_only: true,
-        serializable: true,
-      });
+      const count = await countKeys(remote);
       const leader = members.find(({ ID }) => ID === answer.leader);
       if (isJson(line, world)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", answer }) as Record<string, unknown>;
@@ -59,7 +66,7 @@ export const status: ProgramCommand = {
                 .join(", "),
             ],
             ["revision", String(revision)],
-            ["keys", String(count)],
+            ["keys", String(count ?? "this user may not count them")],
             ["data", `${size(answer.dbSizeInUse)}${quota}`],
             ["on disk", size(answer.dbSize)],
             ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],

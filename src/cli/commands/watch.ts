@@ -1,5 +1,6 @@
 import { decodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
+import { isTokenRefused } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
@@ -125,8 +126,8 @@ class Following {
 
   async #stream(): Promise<ExitCode> {
     const { range, prevKv, json, command, countMax } = this.#settings;
-    const call = this.#remote.talk("etcdserverpb.Watch", "Watch", { signal: this.#world.signal });
-    call.send({ create_request: { ...range, start_revision: this.#next, prev_kv: prevKv, fragment: true } });
+    const request = { create_request: { ...range, start_revision: this.#next, prev_kv: prevKv, fragment: true } };
+    const call = this.#remote.stream("etcdserverpb.Watch", "Watch", request, { signal: this.#world.signal, check: checkToken });
     // A stream that begins within a large revision repeats the revision from its first change.
     let skip = this.#next === this.#shown.revision ? this.#shown.count : 0;
     for await (const answer of call) {
@@ -155,6 +156,15 @@ class Following {
   }
 }
 
+/** Throws if the watch is refused for its token, so that the command logs in again. */
+function checkToken({ canceled, cancel_reason: reason }: ProtoMessage<"etcdserverpb.WatchResponse">): void {
+  const refusal = new RpcError(GrpcStatus.UNKNOWN, reasonOf(reason));
+  if (canceled && isTokenRefused(refusal)) throw refusal;
+}
+
+/** The reason for a refusal begins with its code, as Go prints it. */
+const reasonOf = (text: string): string => text.replace(/^rpc error: code = \w+ desc = /, "");
+
 function cancelled(answer: ProtoMessage<"etcdserverpb.WatchResponse">): ExitError {
   if (answer.compact_revision > 0)
     return new ExitError(
@@ -163,7 +173,7 @@ function cancelled(answer: ProtoMessage<"etcdserverpb.WatchResponse">): ExitErro
     );
   return new ExitError(
     EXIT.refused,
-    `the watch was ended: ${answer.cancel_reason === "" ? "no reason is given" : answer.cancel_reason}`,
+    `the watch was ended: ${answer.cancel_reason === "" ? "no reason is given" : reasonOf(answer.cancel_reason)}`,
   );
 }
 

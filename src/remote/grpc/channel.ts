@@ -4,6 +4,7 @@
  */
 import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../api/codec/client-methods.ts";
+import { isAuthOff, isPasswordRefused, isTokenRefused } from "../../api/refused-logins.ts";
 import { readPem } from "../../client/certificates/certificate.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
@@ -12,7 +13,7 @@ import type { RpcCallOptions } from "../../rpc/grpc/call-options.ts";
 import type { ClientCall } from "../../rpc/grpc/client-call.ts";
 import { RpcClient } from "../../rpc/grpc/client.ts";
 import type { Method } from "../../rpc/grpc/method.ts";
-import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import type { RpcError } from "../../rpc/grpc/status.ts";
 import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
 import type { Credentials, LogIn } from "./credentials.ts";
 
@@ -71,9 +72,8 @@ export class Channel {
     try {
       return (await this.#rpc.unary(AUTHENTICATE, { name, password }, { timeoutMs: this.#loginMs })).token;
     } catch (error) {
-      if (!RpcError.is(error)) throw error;
-      if (error.message.endsWith("authentication is not enabled")) return undefined;
-      throw error.message.includes("authentication failed") ? unauthenticated(error) : error;
+      if (isAuthOff(error)) return undefined;
+      throw isPasswordRefused(error) ? unauthenticated(error) : error;
     }
   };
 
@@ -130,14 +130,6 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
   } catch (error) {
     throw invalidArgument("tls", messageOf(error));
   }
-}
-
-/** An etcd tells most of these refusals only by their texts. */
-function isTokenRefused(error: unknown): error is RpcError {
-  if (!RpcError.is(error)) return false;
-  return (
-    error.code === GrpcStatus.UNAUTHENTICATED || /invalid auth token|user name is empty|revision .* is old/.test(error.message)
-  );
 }
 
 function unauthenticated(cause: RpcError): EngineError {

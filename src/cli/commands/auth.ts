@@ -1,0 +1,55 @@
+import { RpcError } from "../../rpc/index.ts";
+import { printAnswer, type ProgramCommand } from "../command.ts";
+import { EXIT, ExitError } from "../exit.ts";
+import { ASKING_OPTIONS, withRemote } from "../remote.ts";
+import { accountsCommand } from "./role.ts";
+
+const says = (error: unknown, text: string): boolean => RpcError.is(error) && error.message.endsWith(text);
+
+const authEnable = accountsCommand(
+  {
+    name: "auth enable",
+    summary: "Lets only users make calls from now on. The user root must exist, and gets the role root.",
+    words: [],
+  },
+  async (remote) => {
+    try {
+      await remote.call("etcdserverpb.Auth", "AuthEnable", {});
+    } catch (error) {
+      if (says(error, "root user does not exist"))
+        throw new ExitError(EXIT.refused, "there is no user root: add it first, with d-engine user add root");
+      if (!says(error, "root user does not have root role")) throw error;
+      await remote.call("etcdserverpb.Auth", "RoleAdd", { name: "root" }).catch((refusal: unknown) => {
+        if (!says(refusal, "role name already exists")) throw refusal;
+      });
+      await remote.call("etcdserverpb.Auth", "UserGrantRole", { user: "root", role: "root" });
+      await remote.call("etcdserverpb.Auth", "AuthEnable", {});
+    }
+    return { json: { enabled: true }, text: "auth is on" };
+  },
+);
+
+const authDisable = accountsCommand(
+  { name: "auth disable", summary: "Lets everybody do everything again. Users and roles are kept.", words: [] },
+  async (remote) => {
+    await remote.call("etcdserverpb.Auth", "AuthDisable", {});
+    return { json: { enabled: false }, text: "auth is off" };
+  },
+);
+
+const authStatus: ProgramCommand = {
+  spec: {
+    name: "auth status",
+    summary: "Shows whether auth is on. Its revision grows with each change of users and roles.",
+    words: [],
+    options: ASKING_OPTIONS,
+  },
+  run: (line, world) =>
+    withRemote(line, world, async (remote) => {
+      const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+      await printAnswer(line, world, { enabled, revision }, `auth is ${enabled ? "on" : "off"}, at revision ${revision}\n`);
+      return EXIT.done;
+    }),
+};
+
+export const authCommands: readonly ProgramCommand[] = [authEnable, authDisable, authStatus];

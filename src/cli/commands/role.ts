@@ -1,0 +1,167 @@
+import { equalBytes } from "../../core/bytes.ts";
+import { RpcError } from "../../rpc/index.ts";
+import type { CommandLine, CommandSpec, WordSpec } from "../command-line.ts";
+import { printAnswer, type ProgramCommand, type World } from "../command.ts";
+import { EXIT, ExitError, usageError } from "../exit.ts";
+import { keyRangeOf, prefixRangeEnd, RANGE_OPTIONS, type KeyRangeFields } from "../key-range.ts";
+import { jsonBytes, shown } from "../output.ts";
+import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+
+/** The place in this list is etcd's number. */
+const ACCESSES = ["read", "write", "readwrite"];
+const ZERO = Uint8Array.of(0);
+const RANGE_WORDS: readonly WordSpec[] = [
+  { name: "key", optional: true },
+  { name: "end", optional: true },
+];
+
+/** Makes a command that changes users or roles, and says in one line what it has done. */
+export const accountsCommand = (
+  spec: Omit<CommandSpec, "options"> & Partial<Pick<CommandSpec, "options">>,
+  change: (remote: Remote, line: CommandLine, world: World) => Promise<{ readonly json: unknown; readonly text: string }>,
+): ProgramCommand => ({
+  spec: { ...spec, options: [...(spec.options ?? []), ...ASKING_OPTIONS] },
+  run: (line, world) =>
+    withRemote(line, world, async (remote) => {
+      const { json, text } = await change(remote, line, world);
+      await printAnswer(line, world, json, `${text}\n`);
+      return EXIT.done;
+    }),
+});
+
+/** Returns the word that names a user or a role. Throws ExitError (usage) if it is empty. */
+export function nameOf(line: CommandLine, word: string): string {
+  if (line.word(word) === "") throw usageError(`${word.toUpperCase()} is empty`);
+  return line.word(word);
+}
+
+/** Ends the command with code 1 if the server does not know `what`, such as "user alice". */
+export async function orNo<T>(answer: Promise<T>, what: string): Promise<T> {
+  try {
+    return await answer;
+  } catch (error) {
+    throw RpcError.is(error) && error.message.endsWith("name not found") ? new ExitError(EXIT.no, `there is no ${what}`) : error;
+  }
+}
+
+export const lines = (texts: readonly string[]): string => texts.map((text) => `${text}\n`).join("");
+
+/** Describes the keys of a permission. The JSON has the form of a `Target` of the engine. */
+function describeKeys({ key, range_end: end }: KeyRangeFields): { readonly json: unknown; readonly text: string } {
+  if (end.length === 0) return { json: jsonBytes(key), text: `the key ${shown(key)}` };
+  const isOpen = equalBytes(end, ZERO);
+  if (isOpen && (key.length === 0 || equalBytes(key, ZERO))) return { json: { all: true }, text: "all keys" };
+  if (isOpen) return { json: { start: jsonBytes(key) }, text: `the keys from ${shown(key)} on` };
+  if (equalBytes(end, prefixRangeEnd(key))) return { json: { prefix: jsonBytes(key) }, text: `the prefix ${shown(key)}` };
+  return { json: { start: jsonBytes(key), end: jsonBytes(end) }, text: `the keys from ${shown(key)} to before ${shown(end)}` };
+}
+
+/** Resolves with a role as JSON, and with a line for each of its permissions. */
+export async function readRole(
+  remote: Remote,
+  role: string,
+): Promise<{ readonly json: { readonly role: string; readonly permissions: unknown }; readonly permissions: readonly string[] }> {
+  const { perm } = await orNo(remote.call("etcdserverpb.Auth", "RoleGet", { role }), `role ${role}`).catch((error: unknown) => {
+    // A user can have the role root although nobody has added it.
+    if (role !== "root" || !(error instanceof ExitError)) throw error;
+    return { perm: [{ permType: ACCESSES.indexOf("readwrite"), key: ZERO, range_end: ZERO }] };
+  });
+  const found = perm.map((each) => ({ access: ACCESSES[each.permType] ?? "none", keys: describeKeys(each) }));
+  return {
+    json: { role, permissions: found.map(({ access, keys }) => ({ access, target: keys.json })) },
+    permissions: found.map(({ access, keys }) => `${access.padEnd(9)}  ${keys.text}`),
+  };
+}
+
+const roleAdd = accountsCommand(
+  { name: "role add", summary: "Adds a role without any permission.", words: [{ name: "role" }] },
+  async (remote, line) => {
+    const role = nameOf(line, "role");
+    await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
+    return { json: { role }, text: `role ${role} is added` };
+  },
+);
+
+const roleDelete = accountsCommand(
+  {
+    name: "role delete",
+    summary: "Deletes a role, and takes it from all users. If there is none, it ends with code 1.",
+    words: [{ name: "role" }],
+  },
+  async (remote, line) => {
+    const role = nameOf(line, "role");
+    await orNo(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
+    return { json: { role }, text: `role ${role} is deleted` };
+  },
+);
+
+const roleGet: ProgramCommand = {
+  spec: {
+    name: "role get",
+    summary: "Shows the permissions of a role. If there is no such role, it ends with code 1.",
+    words: [{ name: "role" }],
+    options: ASKING_OPTIONS,
+  },
+  run: (line, world) =>
+    withRemote(line, world, async (remote) => {
+      const { json, permissions } = await readRole(remote, nameOf(line, "role"));
+      await printAnswer(line, world, json, lines(permissions));
+      return EXIT.done;
+    }),
+};
+
+const roleList: ProgramCommand = {
+  spec: { name: "role list", summary: "Shows the names of all roles.", words: [], options: ASKING_OPTIONS },
+  run: (line, world) =>
+    withRemote(line, world, async (remote) => {
+      const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
+      await printAnswer(line, world, roles, lines(roles));
+      return EXIT.done;
+    }),
+};
+
+const roleGrantPermission = accountsCommand(
+  {
+    name: "role grant-permission",
+    summary: "Lets a role read or write KEY, or the keys from KEY to before END. ACCESS is read, write or readwrite.",
+    words: [{ name: "role" }, { name: "access" }, ...RANGE_WORDS],
+    options: RANGE_OPTIONS,
+    notes: ["If the role has a permission for exactly these keys already, ACCESS replaces what it had."],
+  },
+  async (remote, line) => {
+    const role = nameOf(line, "role");
+    const access = line.word("access").toLowerCase();
+    if (!ACCESSES.includes(access))
+      throw usageError(`ACCESS must be read, write or readwrite, not ${JSON.stringify(line.word("access"))}`);
+    const range = keyRangeOf(line);
+    const perm = { permType: ACCESSES.indexOf(access), ...range };
+    await remote.call("etcdserverpb.Auth", "RoleGrantPermission", { name: role, perm });
+    const { json: target, text } = describeKeys(range);
+    return { json: { role, access, target }, text: `role ${role} may ${access.replace("readwrite", "read and write")} ${text}` };
+  },
+);
+
+const roleRevokePermission = accountsCommand(
+  {
+    name: "role revoke-permission",
+    summary: "Takes a permission from a role. Name its keys as you did when you granted it.",
+    words: [{ name: "role" }, ...RANGE_WORDS],
+    options: RANGE_OPTIONS,
+  },
+  async (remote, line) => {
+    const role = nameOf(line, "role");
+    const range = keyRangeOf(line);
+    await remote.call("etcdserverpb.Auth", "RoleRevokePermission", { role, ...range });
+    const { json: target, text } = describeKeys(range);
+    return { json: { role, target }, text: `role ${role} no longer has its permission for ${text}` };
+  },
+);
+
+export const roleCommands: readonly ProgramCommand[] = [
+  roleAdd,
+  roleDelete,
+  roleGet,
+  roleList,
+  roleGrantPermission,
+  roleRevokePermission,
+];

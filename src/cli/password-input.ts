@@ -1,0 +1,67 @@
+/** Reads passwords: without echo from a terminal, and otherwise one from each line of standard input. */
+import type { Readable } from "node:stream";
+import type { ReadStream } from "node:tty";
+import type { World } from "./command.ts";
+import { EXIT, ExitError, usageError } from "./exit.ts";
+
+const LINE_BYTES_MAX = 4_096;
+/** A terminal without echo passes these keys on as bytes, and does not carry them out. */
+const KEYS = { interrupt: 3, end: 4, backspace: 8, lineFeed: 10, enter: 13, eraseLine: 21, erase: 127 };
+
+/**
+ * Reads one line, and leaves the rest of standard input to the command. `question` is shown only
+ * to a person. Rejects with an ExitError if there is no password, or if a signal comes first.
+ */
+export async function readPassword(world: World, question: string): Promise<string> {
+  const stdin: Readable & Partial<Pick<ReadStream, "setRawMode">> = world.stdin;
+  const isTyped = world.isTerminal.stdin;
+  // The echo ends before the question appears, so that a quick answer is not shown.
+  if (isTyped) stdin.setRawMode?.(true);
+  try {
+    if (isTyped) world.say(`${question}:`);
+    const password = (await readLine(stdin, isTyped, world.signal)).replace(/\r$/, "");
+    if (password === "") throw usageError(isTyped ? "the password is empty" : `standard input has no line with the ${question}`);
+    return password;
+  } finally {
+    if (isTyped) stdin.setRawMode?.(false);
+  }
+}
+
+function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promise<string> {
+  if (stdin.readableEnded) return Promise.resolve("");
+  return new Promise((resolve, reject) => {
+    const line: number[] = [];
+    const finish = (error?: Error): void => {
+      stdin.off("data", onData).off("end", finish).off("error", finish).pause();
+      signal.removeEventListener("abort", interrupt);
+      if (error === undefined) resolve(Buffer.from(line).toString());
+      else reject(error);
+    };
+    const interrupt = (): void => finish(new ExitError(EXIT.unavailable, "interrupted"));
+    const onData = (piece: Uint8Array | string): void => {
+      const bytes = Buffer.from(piece);
+      for (const [at, byte] of bytes.entries()) {
+        if (byte === KEYS.lineFeed || (isTyped && (byte === KEYS.enter || byte === KEYS.end))) {
+          finish();
+          if (at + 1 < bytes.length) stdin.unshift(bytes.subarray(at + 1));
+          return;
+        }
+        if (isTyped && byte === KEYS.interrupt) return interrupt();
+        if (isTyped) type(line, byte);
+        else line.push(byte);
+        if (line.length > LINE_BYTES_MAX) return finish(usageError(`the password is longer than ${LINE_BYTES_MAX} bytes`));
+      }
+    };
+    if (signal.aborted) return interrupt();
+    signal.addEventListener("abort", interrupt);
+    stdin.on("data", onData).on("end", finish).on("error", finish).resume();
+  });
+}
+
+/** Adds a typed byte to the line, or erases what the key stands for. */
+function type(line: number[], byte: number): void {
+  if (byte === KEYS.eraseLine) line.length = 0;
+  else if (byte !== KEYS.erase && byte !== KEYS.backspace) line.push(byte);
+  // The further bytes of a character in UTF-8 begin with the bits 10.
+  else while (((line.pop() ?? 0) & 0xc0) === 0x80);
+}
