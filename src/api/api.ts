@@ -1,8 +1,8 @@
 /** All services for one backend, as methods that a gRPC server or a JSON gateway can call. */
 import type { Backend } from "./backend.ts";
-import { servedMethods, type ServedMethod } from "./handlers.ts";
+import { servedMethods, type ServedMethod, type ServiceHandlers } from "./handlers.ts";
 import { ServiceContext } from "./service-context.ts";
-import { authDisabledService } from "./services/auth-disabled.ts";
+import { authService } from "./services/auth.ts";
 import { clusterService } from "./services/cluster.ts";
 import { electionService } from "./services/election.ts";
 import { healthService } from "./services/health.ts";
@@ -14,10 +14,17 @@ import { clusterManagementService, raftClientService } from "./services/d-engine
 import { reflectionService } from "./services/reflection.ts";
 import { remoteService } from "./services/remote.ts";
 import { watchService } from "./services/watch.ts";
+import { Guard, type CallerHandler } from "./auth/guard.ts";
+import type { Rule } from "./auth/rule.ts";
+import { RULES } from "./auth/rules.ts";
+import { Logins } from "./logins/logins.ts";
+import type { ServiceName } from "./schema/services.ts";
+import type { CallContext } from "../rpc/index.ts";
 
 /** All services of one server. */
 export interface Api {
   readonly methods: readonly ServedMethod[];
+  readonly logins: Logins;
   /**
    * Ends the calls that may wait for ever, such as watches, locks and health checks. Their clients
    * then turn to another member.
@@ -40,22 +47,37 @@ export function createApi(
   watchProgressMs: number = WATCH_PROGRESS_MS,
 ): Api {
   const context = new ServiceContext(backend, clientUrls, watchProgressMs);
+  const { gate } = backend.internals;
+  const logins = new Logins(gate);
+  gate.open().catch(() => {}); // The first call asks again, and gets the error.
+  const served = <Service extends ServiceName>(
+    service: Service,
+    handlers: ServiceHandlers<Service>,
+    path?: string,
+  ): ServedMethod[] => {
+    const guarded: Parameters<typeof servedMethods>[1] = (name, kind) => {
+      const rule = (RULES[service] as Readonly<Record<string, Rule<never>>>)[name]!;
+      const guard = new Guard({ backend, logins }, { kind, rule, handler: (handlers as Record<string, CallerHandler>)[name]! });
+      return (request, call) => guard.serve(request, call as CallContext);
+    };
+    return servedMethods(service, guarded, path);
+  };
   const methods = [
-    ...servedMethods("etcdserverpb.KV", kvService(context)),
-    ...servedMethods("etcdserverpb.Watch", watchService(context)),
-    ...servedMethods("etcdserverpb.Lease", leaseService(context)),
-    ...servedMethods("etcdserverpb.Cluster", clusterService(context)),
-    ...servedMethods("etcdserverpb.Maintenance", maintenanceService(context)),
-    ...servedMethods("etcdserverpb.Auth", authDisabledService(context)),
-    ...servedMethods("v3lockpb.Lock", lockService(context)),
-    ...servedMethods("v3electionpb.Election", electionService(context)),
-    ...servedMethods("grpc.health.v1.Health", healthService(context)),
-    ...servedMethods("grpc.reflection.v1.ServerReflection", reflectionService()),
+    ...served("etcdserverpb.KV", kvService(context)),
+    ...served("etcdserverpb.Watch", watchService(context)),
+    ...served("etcdserverpb.Lease", leaseService(context)),
+    ...served("etcdserverpb.Cluster", clusterService(context)),
+    ...served("etcdserverpb.Maintenance", maintenanceService(context)),
+    ...served("etcdserverpb.Auth", authService(context, logins)),
+    ...served("v3lockpb.Lock", lockService(context)),
+    ...served("v3electionpb.Election", electionService(context)),
+    ...served("grpc.health.v1.Health", healthService(context)),
+    ...served("grpc.reflection.v1.ServerReflection", reflectionService()),
     // Older tools ask for the same messages under this name.
-    ...servedMethods("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
-    ...servedMethods("d_engine.client.RaftClientService", raftClientService(context)),
-    ...servedMethods("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
-    ...servedMethods("d_engine.remote.Remote", remoteService(context, messageBytesMax)),
+    ...served("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
+    ...served("d_engine.client.RaftClientService", raftClientService(context)),
+    ...served("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),
+    ...served("d_engine.remote.Remote", remoteService(context, messageBytesMax)),
   ];
-  return { methods, stop: () => context.stop() };
+  return { methods, logins, stop: () => context.stop() };
 }

@@ -12,7 +12,7 @@ import type { Clock } from "../host/clock.ts";
 import { usableMemory } from "../host/node-memory.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
-import type { ReadWaiter, WriteWaiter } from "../client/calls/calls.ts";
+import type { ReadWaiter, WriteWaiter } from "../client/calls/call-sender.ts";
 import type { Members } from "../client/cluster.ts";
 import type { Engine } from "../client/engine.ts";
 import type { Consistency } from "../client/kv.ts";
@@ -24,6 +24,12 @@ import type { WatchFeed } from "../client/watches/feed.ts";
 import type { LocalWatches, WatchOrder } from "../client/watches/watches.ts";
 import { AnswerRoom } from "./answer-room.ts";
 import { PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
+import { userContext, type UserCalls } from "../client/auth/user-calls.ts";
+import type { EngineContext } from "../client/calls/call-context.ts";
+import type { Client } from "../client/client.ts";
+import { createUserClient } from "../client/opening/user-client.ts";
+import type { WatchRights } from "../client/watches/judged-watch.ts";
+import type { Caller } from "../core/kv/accounts/caller.ts";
 
 /**
  * How long the server itself waits for its cluster, in milliseconds. It is etcd's 5 seconds and two
@@ -80,7 +86,7 @@ export class Backend {
   readonly txnOpsMax: number;
   /** The memory for events, for all watches together. */
   readonly watchesBytesMax: number;
-  /** The engine itself, for calls that need no packed form. */
+  /** The engine itself, for calls that need no packed form. It may do everything: see clientOf(). */
   readonly client: Engine;
   readonly node: BackendNode;
   readonly clock: Clock;
@@ -88,6 +94,7 @@ export class Backend {
   readonly #internals: EngineInternals;
   readonly #answers: AnswerRoom;
   readonly #answerBytesMax: number;
+  readonly #clients = new WeakMap<Caller, Client>();
 
   constructor(engine: Engine, internals: EngineInternals, memory: MemoryBounds) {
     const { context, watches } = internals;
@@ -126,26 +133,30 @@ export class Backend {
     return this.#internals.reads.revision();
   }
 
-  /**
-   * Adds one command to the batch of this tick. `waiter` gets its result. Throws CommandError, or
-   * the errors with which calls reject. An urgent command does not wait for others.
-   */
-  write(add: (batch: CommandBatch) => void, waiter: WriteWaiter, isUrgent = false): void {
-    const { calls } = this.#internals.context;
-    add(calls.writes(REQUEST_TIMEOUT_MS, isUrgent));
-    calls.wrote(waiter);
+  /** Returns a client whose calls are judged as the caller's. It must not be closed. */
+  clientOf(caller: Caller): Client {
+    let client = this.#clients.get(caller);
+    if (client === undefined) this.#clients.set(caller, (client = createUserClient(this.client, caller)));
+    return client;
+  }
+
+  /** Returns the context in which calls and watches are judged as the caller's. */
+  contextOf(caller: Caller): EngineContext<UserCalls> {
+    const { context, gate } = this.#internals;
+    return userContext(context, gate, caller);
   }
 
   /**
-   * Does the same in two steps, without a closure: pack the command into the batch that writes()
-   * returns, then call wrote().
+   * Returns the batch of this tick. Pack one command into it, and then call wrote(). Throws the errors
+   * with which calls reject. An urgent command does not wait for others.
    */
-  writes(): CommandBatch {
-    return this.#internals.context.calls.writes(REQUEST_TIMEOUT_MS);
+  writes(isUrgent = false): CommandBatch {
+    return this.#internals.context.calls.writes(REQUEST_TIMEOUT_MS, isUrgent);
   }
 
-  wrote(waiter: WriteWaiter): void {
-    this.#internals.context.calls.wrote(waiter);
+  /** `waiter` gets the command's result. `caller` is undefined only if the server itself cleans up. */
+  wrote(waiter: WriteWaiter, caller: Caller | undefined): void {
+    this.#internals.context.calls.wrote(waiter, caller);
   }
 
   /** Reads one key, together with the other reads of this tick. */
@@ -158,7 +169,10 @@ export class Backend {
    * means that the node must be asked.
    */
   peek(key: Uint8Array): Omit<UnpackedKv, "key" | "next"> | undefined | "retry" {
-    return this.#internals.reads.peek(key, "eventual");
+    const { reads, gate } = this.#internals;
+    const found = reads.peek(key, "eventual");
+    // The memory may be ahead of this thread's copy of the accounts, by which the call was judged.
+    return reads.accountsVersion() === gate.accounts.version ? found : "retry";
   }
 
   /** Reads a range. `firstBytesMax` is the approximate size of the first page. */
@@ -212,9 +226,9 @@ export class Backend {
     });
   }
 
-  /** Opens a watch whose sink takes one message of the node after another. */
-  watch(order: EventOrder, sink: WatchSink): BackendWatch {
-    const watch = new BackendWatch(this.watches, order, sink);
+  /** Opens a watch whose sink takes one message of the node after another. Without `caller` it is not judged. */
+  watch(order: EventOrder, sink: WatchSink, caller?: Caller): BackendWatch {
+    const watch = new BackendWatch(this.watches, order, sink, caller && this.contextOf(caller).calls);
     watch.open();
     return watch;
   }
@@ -237,9 +251,9 @@ export class BackendWatch implements WatchReader {
   #isTaken = true;
   #isTelling = false;
 
-  constructor(watches: LocalWatches, order: EventOrder, sink: WatchSink) {
+  constructor(watches: LocalWatches, order: EventOrder, sink: WatchSink, rights: WatchRights | undefined) {
     this.#sink = sink;
-    this.#member = new FeedMember(watches, { ...order, initial: false, onGap: "throw" }, this);
+    this.#member = new FeedMember(watches, { ...order, initial: false, onGap: "throw" }, this, rights);
   }
 
   /** Must be called once. */

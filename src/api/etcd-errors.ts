@@ -6,6 +6,7 @@
 import { type AnyEngineError, EngineError } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import { MalformedMessage } from "./codec/malformed-message.ts";
+import { AUTH_REASONS } from "../client/calls/account-errors.ts";
 
 /** The code and text of each error. */
 export const ETCD_ERRORS = {
@@ -44,6 +45,25 @@ export const ETCD_ERRORS = {
   rootUserMissing: [9, "etcdserver: root user does not exist"],
   userNotFound: [9, "etcdserver: user name not found"],
   roleNotFound: [9, "etcdserver: role name not found"],
+  rootRoleMissing: [9, "etcdserver: root user does not have root role"],
+  userExists: [9, "etcdserver: user name already exists"],
+  roleExists: [9, "etcdserver: role name already exists"],
+  roleNotGranted: [9, "etcdserver: role is not granted to the user"],
+  permissionNotGranted: [9, "etcdserver: permission is not granted to the role"],
+  noUser: [3, "etcdserver: user name is empty"],
+  roleEmpty: [3, "etcdserver: role name is empty"],
+  permissionNotGiven: [3, "etcdserver: permission not given"],
+  invalidAuthManagement: [3, "etcdserver: invalid auth management"],
+  authFailed: [3, "etcdserver: authentication failed, invalid user ID or password"],
+  passwordTooLong: [2, "bcrypt: password length exceeds 72 bytes"],
+  // Etcd does not have these errors, because it takes such requests.
+  passwordEmpty: [3, "etcdserver: password is empty: give one, or say no_password"],
+  passwordNotWanted: [3, "etcdserver: password is given for a user with no_password"],
+  passwordZeroByte: [3, "etcdserver: password has a zero byte"],
+  badPasswordHash: [3, "etcdserver: hashedPassword must be a hash of bcrypt, and come without a password"],
+  nameTooLong: [3, "etcdserver: name is longer than 256 characters"],
+  rootHasNoPassword: [9, "etcdserver: no administrator could log in: give one a password, or call with a client certificate"],
+  tokenEnded: [14, "etcdserver: the token of this stream has expired"],
   permissionDenied: [7, "etcdserver: permission denied"],
   invalidAuthToken: [16, "etcdserver: invalid auth token"],
   wrongDowngradeVersion: [3, "etcdserver: wrong downgrade target version format"],
@@ -64,6 +84,14 @@ export const ETCD_ERRORS = {
 
 /** The name of an error in the table. */
 export type EtcdErrorName = keyof typeof ETCD_ERRORS;
+
+const AUTH_REFUSALS = new Map<string, EtcdErrorName>([
+  [AUTH_REASONS.authDisabled, "authNotEnabled"],
+  [AUTH_REASONS.roleNotGranted, "roleNotGranted"],
+  [AUTH_REASONS.rootMissing, "rootUserMissing"],
+  [AUTH_REASONS.rootRoleMissing, "rootRoleMissing"],
+  [AUTH_REASONS.rootNeeded, "invalidAuthManagement"],
+]);
 
 /** Returns an error of the table, for a handler to throw. */
 export function etcdError(name: EtcdErrorName): RpcError {
@@ -88,6 +116,14 @@ export function malformedRequest(error: unknown): unknown {
  */
 export function wireError(error: unknown): unknown {
   return EngineError.is(error) ? rpcErrorOf(error) : error;
+}
+
+/** Returns a denial as a watch tells it. Go's client compares this text, and then logs in again. */
+export function cancelReasonOf(error: AnyEngineError): string {
+  const { code, message } = rpcErrorOf(error);
+  const isOfToken = code === GrpcStatus.UNAUTHENTICATED;
+  const name = isOfToken ? "Unauthenticated" : code === GrpcStatus.PERMISSION_DENIED ? "PermissionDenied" : "InvalidArgument";
+  return `rpc error: code = ${name} desc = ${message}`;
 }
 
 function rpcErrorOf(error: AnyEngineError): RpcError {
@@ -122,17 +158,15 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
     case "FUTURE_REVISION":
       return etcdError("futureRevision");
     case "NOT_FOUND":
-      if (error.details.what === "lease") return etcdError("leaseNotFound");
-      if (error.details.what === "key") return etcdError("keyNotFound");
-      return error.details.what === "member"
-        ? etcdError("memberNotFound")
-        : new RpcError(GrpcStatus.NOT_FOUND, `etcdserver: ${error.message}`);
+      return etcdError(error.details.what === "permission" ? "permissionNotGranted" : `${error.details.what}NotFound`);
     case "ALREADY_EXISTS":
-      return etcdError(error.details.what === "lease" ? "leaseExists" : "memberExists");
-    case "REFUSED":
-      return new RpcError(GrpcStatus.FAILED_PRECONDITION, `etcdserver: ${error.message}`);
+      return etcdError(`${error.details.what}Exists`);
+    case "REFUSED": {
+      const name = AUTH_REFUSALS.get(error.details.reason);
+      return name === undefined ? new RpcError(GrpcStatus.FAILED_PRECONDITION, `etcdserver: ${error.message}`) : etcdError(name);
+    }
     case "UNAUTHENTICATED":
-      return etcdError("invalidAuthToken");
+      return etcdError(error.details.reason === AUTH_REASONS.noUser ? "noUser" : "invalidAuthToken");
     case "PERMISSION_DENIED":
       return etcdError("permissionDenied");
     case "UNSUPPORTED":

@@ -9,6 +9,7 @@ import { decodeProto, encodeProto } from "./codec/message-codec.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "./schema/messages.ts";
 import { gatewayPathsOf, type MethodRow, type ServiceName } from "./schema/services.ts";
 import { SERVICES } from "./schema/tables.ts";
+import type { Caller } from "../core/kv/accounts/caller.ts";
 
 /** A response, either as a message or already encoded. */
 export type ServiceAnswer<Name extends MessageName> = MessageInit<Name> | Uint8Array;
@@ -18,10 +19,11 @@ type HandlerOf<Row> = Row extends readonly [infer Kind, infer Request extends Me
     ? (
         request: ProtoMessage<Request>,
         call: CallContext,
+        caller: Caller,
       ) => ServiceAnswer<Response> | Promise<ServiceAnswer<Response> | LongMessage> | Later<ServiceAnswer<Response>>
     : Kind extends "serverStream"
-      ? (request: ProtoMessage<Request>, call: ResponseStream<ServiceAnswer<Response>>) => void | Promise<void>
-      : (call: DuplexStream<ProtoMessage<Request>, ServiceAnswer<Response>>) => void | Promise<void>
+      ? (request: ProtoMessage<Request>, call: ResponseStream<ServiceAnswer<Response>>, caller: Caller) => void | Promise<void>
+      : (call: DuplexStream<ProtoMessage<Request>, ServiceAnswer<Response>>, caller: Caller) => void | Promise<void>
   : never;
 
 /** The handlers of a service, one for each method. */
@@ -43,12 +45,12 @@ export interface ServedMethod {
 }
 
 /**
- * Returns the methods of a service. `path` is the name of the service, if it is not the one of the
- * table.
+ * Returns the methods of a service. `guarded` returns what is served in the place of a handler. `path`
+ * is the name of the service, if it is not the one of the table.
  */
-export function servedMethods<Service extends ServiceName>(
-  service: Service,
-  handlers: ServiceHandlers<Service>,
+export function servedMethods(
+  service: ServiceName,
+  guarded: (name: string, kind: MethodKind) => ServedMethod["handler"],
   path: string = service,
 ): ServedMethod[] {
   const rows = SERVICES[service] as Readonly<Record<string, MethodRow>>;
@@ -61,7 +63,7 @@ export function servedMethods<Service extends ServiceName>(
       request: requestName,
       response: responseName,
       paths: gatewayPathsOf(service, name),
-      handler: (handlers as Readonly<Record<string, ServedMethod["handler"]>>)[name]!,
+      handler: guarded(name, kind),
       method: {
         path: `/${path}/${name}`,
         kind,

@@ -14,6 +14,7 @@ import { ResponseHeads } from "./kv-responses.ts";
 import type { MessageInit } from "./schema/messages.ts";
 import { FewAtATime } from "./few-at-a-time.ts";
 import { LongRevisions } from "./long-revision.ts";
+import type { Caller } from "../core/kv/accounts/caller.ts";
 
 /** The number of ranges that are measured at a time. */
 const MEASURED_MAX = 4;
@@ -92,10 +93,15 @@ export class ServiceContext {
   }
 
   /**
-   * Writes one command. `take` reads its result. Rejects with an error for clients. An urgent
+   * Writes one command as the caller's. `take` reads its result. Rejects with an error for clients. An urgent
    * command does not wait for others.
    */
-  write<T>(add: (batch: CommandBatch) => void, take: (reader: ResultReader) => T | Promise<T>, isUrgent = false): Promise<T> {
+  write<T>(
+    caller: Caller | undefined,
+    add: (batch: CommandBatch) => void,
+    take: (reader: ResultReader) => T | Promise<T>,
+    isUrgent = false,
+  ): Promise<T> {
     return new Promise((resolve, reject) => {
       try {
         const waiter = {
@@ -108,7 +114,8 @@ export class ServiceContext {
           },
           reject: (error: EngineError): void => reject(wireError(error) as Error),
         };
-        this.backend.write(add, waiter, isUrgent);
+        add(this.backend.writes(isUrgent));
+        this.backend.wrote(waiter, caller);
       } catch (error) {
         reject(packingStatus(error) as Error);
       }

@@ -7,6 +7,7 @@
  * get them back as bytes. You can ask for text, which throws if the bytes are not UTF-8. Something
  * that is missing is `undefined`. Where a property selects data, it must not be `undefined`.
  */
+import type { Auth } from "./auth.ts";
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
 import type { LeaseOptions, Lease, Leases } from "./lease.ts";
 import type {
@@ -70,7 +71,7 @@ export interface Recipes {
   collection<In, Out>(name: string, options: CollectionOptions<In, Out>): Collection<In, Out>;
   /**
    * Returns a client that puts `prefix` before all keys and names, and takes it off all answers. Its
-   * `cluster` and `maintenance` reject with PERMISSION_DENIED. Closing it ends only what it made.
+   * `cluster`, `maintenance` and `auth` reject with PERMISSION_DENIED. Closing it ends only what it made.
    */
   namespace(prefix: string): Client;
 
@@ -160,6 +161,7 @@ export interface Primitives extends AsyncDisposable {
   readonly leases: Leases;
   readonly maintenance: Maintenance;
   readonly cluster: Cluster;
+  readonly auth: Auth;
 
   members(options?: CallOptions): Promise<Members>;
   /**

@@ -69,6 +69,12 @@ export interface Engine extends Client {
    */
   metrics(): Promise<string>;
   /**
+   * Returns a client that has only the rights of this user, whether auth is on or off. Hand it to a
+   * plugin or a request. It guards against mistakes, not against hostile code in the process. A user
+   * that does not exist has no role. Closing the client ends only what it made.
+   */
+  as(user: string): Client;
+  /**
    * With `leave`, the member first leaves its cluster for good, if the others keep a majority. That
    * may take `closeTimeoutMs` more. Otherwise the log says why it stays a member. Its directory
    * cannot be used again after it has left.

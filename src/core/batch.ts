@@ -1,6 +1,6 @@
 /**
  * The payload of a "command" entry: a header that says which member sent the batch, then the
- * commands of the state machine.
+ * commands of the state machine, and then who has called for them (kv/accounts/caller.ts).
  *
  * The member that sent the batch answers its callers when it applies the entry itself. The header
  * is therefore all that is needed to find the callers, and no reply crosses the network.
@@ -48,6 +48,7 @@ export interface BatchSession {
 
 export const BATCH_VERSION = 1;
 export const BATCH_HEADER_BYTES = 56;
+const CALLER_BYTES_AT = 20;
 const SESSION_AT = 32;
 /**
  * The bytes that the builder of a batch leaves free in front of the first command. The two headers
@@ -57,7 +58,7 @@ export const BATCH_PREFIX_BYTES: number = ENTRY_HEADER_BYTES + BATCH_HEADER_BYTE
 
 /**
  * Writes the header of a record whose commands already begin at BATCH_PREFIX_BYTES. The session in
- * the header stays as it is.
+ * the header stays as it is, and so does the length of the callers.
  */
 export function writeBatchHeader(record: Uint8Array, header: Omit<BatchHeader, "session">): void {
   const view = new DataView(record.buffer, record.byteOffset + ENTRY_HEADER_BYTES, BATCH_HEADER_BYTES);
@@ -68,8 +69,19 @@ export function writeBatchHeader(record: Uint8Array, header: Omit<BatchHeader, "
   view.setUint32(8, Number.parseInt(header.origin.slice(0, 8), 16), true);
   view.setUint32(12, Number.parseInt(header.origin.slice(8), 16), true);
   view.setUint32(16, header.bootId, true);
-  view.setUint32(20, 0, true);
   view.setFloat64(24, header.sequence, true);
+}
+
+/** Notes that the last `bytes` of the record are its callers. Members of version 0.1 ignore both. */
+export function writeCallerBytes(record: Uint8Array, bytes: number): void {
+  new DataView(record.buffer, record.byteOffset).setUint32(ENTRY_HEADER_BYTES + CALLER_BYTES_AT, bytes, true);
+}
+
+/** Returns the callers at the end of a batch, or undefined if it has only the application's commands. */
+export function callersOf(payload: Uint8Array): Uint8Array | undefined {
+  const at = CALLER_BYTES_AT;
+  const bytes = (payload[at]! | (payload[at + 1]! << 8) | (payload[at + 2]! << 16) | (payload[at + 3]! << 24)) >>> 0;
+  return bytes === 0 ? undefined : payload.subarray(Math.max(BATCH_HEADER_BYTES, payload.length - bytes));
 }
 
 /** Writes the session numbers into the record's header. With `undefined` it removes them. */

@@ -92,6 +92,13 @@ export function mapKey(bytes: Uint8Array): string {
   return text;
 }
 
+/** Returns the bytes of a string that has one character for each byte, as mapKey() makes it. */
+export function bytesOfMapKey(text: string): Uint8Array<ArrayBuffer> {
+  const bytes = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
+  return bytes;
+}
+
 /**
  * Copies with a loop if there are at most 32 bytes, as in most keys. TypedArray.set has a fixed
  * cost that is higher than that of a short loop.

@@ -24,8 +24,8 @@ export interface FeatureLevel {
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
   // Level 1 has the data, in a cluster of the members that have founded it.
   { since: "0.1.0", operationMax: 14 },
-  // Level 2 adds increments, several times to live in one transaction, and MEMBERS_LEVEL.
-  { since: "0.2.0", operationMax: 15 },
+  // Level 2 adds increments, several times to live in one transaction, users, and MEMBERS_LEVEL.
+  { since: "0.2.0", operationMax: 16 },
 ];
 
 /**
@@ -39,6 +39,9 @@ export const COUNTERS_LEVEL = 2;
 
 /** From this level on, the sessions of remote clients leave room for those of members. */
 export const CLIENTS_LEVEL = 2;
+
+/** From this level on there are users and roles, and the callers that a batch names are judged. */
+export const ACCOUNTS_LEVEL = 2;
 
 /** The highest level that this program knows. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;

@@ -212,6 +212,11 @@ export class Node {
       write: (write) => this.#writeOwn(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
       featureLevel: () => this.#raft?.configuration.featureLevel ?? 1,
+      accountsDoubt: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
+      noteAuth: (isEnabled) => {
+        const { hasAuth = false, ...rest } = this.#identity;
+        if (isEnabled !== hasAuth) this.#saveIdentity(isEnabled ? { ...rest, hasAuth: true } : rest);
+      },
       log: (level, message, fields) => post({ kind: "log", level, message, fields }),
       wake: () => this.#wake(),
       fail: (error) => this.#fail(error),

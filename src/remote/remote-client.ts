@@ -135,6 +135,7 @@ class RemotePort implements NodePort, RouterListener {
       leases: engine.leases,
       maintenance: engine.maintenance,
       cluster: engine.cluster,
+      auth: engine.auth,
       close,
       [Symbol.asyncDispose]: close,
     };

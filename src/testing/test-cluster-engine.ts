@@ -11,13 +11,13 @@ import { EngineError } from "../errors.ts";
 import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */
-const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster"]);
+const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth"]);
 /** Methods of a lease or a collection that return at once, even after a crash. */
 const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
 /** The same for a view, which keeps its last state. */
 const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
 /** Methods that return a handle at once. After a crash they throw. */
-const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace"]);
+const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace", "as"]);
 /** The answers of isLeader(), leader() and health() after the machine has crashed. */
 const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],

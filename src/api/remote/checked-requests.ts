@@ -1,10 +1,10 @@
 /**
  * Turns the request of a stranger into a call for the node. The node trusts its callers, so every
- * field is checked here, and every command is read. Whoever judges rights has all keys at hand in
- * these functions. All of them throw INVALID_ARGUMENT, or the error of a refused command.
+ * field is checked here, and every command is read. All functions
+ * throw INVALID_ARGUMENT, or the error of a refused command.
  */
 import { refusalError } from "../../client/calls/refusal-errors.ts";
-import type { Freshness } from "../../client/calls/calls.ts";
+import type { Freshness } from "../../client/calls/call-sender.ts";
 import type { WatchOrder } from "../../client/watches/watches.ts";
 import { BATCH_PREFIX_BYTES, writeBatchSession } from "../../core/batch.ts";
 import * as command from "../../core/kv/commands/command.ts";
@@ -24,6 +24,7 @@ import type { CallId, ToNode } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
 import { CLIENT_SESSION, STREAM_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "./protocol.ts";
+import { readAccountChange } from "../../core/kv/accounts/account-change.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 /** A call that gets exactly one answer. */
@@ -43,6 +44,7 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_LEASE_REVOKE,
   command.OP_SESSION_OPEN,
   command.OP_SESSION_CLOSE,
+  command.OP_ACCOUNTS,
 ]);
 /** For each thousand watches, progress is at least this far apart. So telling it cannot fill a thread. */
 const PROGRESS_MS_MIN = 100;
@@ -122,6 +124,9 @@ function checkNextCommand(reader: command.CommandReader, place: number, limits: 
   if (fault !== undefined) throw refused(fault);
   if (reader.length > limits.requestBytesMax) throw refused("requestBytes", limits.requestBytesMax);
   demand(CLIENT_OPS.has(reader.op), "only members may send this command");
+  // Only a member may say that somebody has logged in.
+  if (reader.op === command.OP_ACCOUNTS)
+    demand(readAccountChange(reader.value())?.kind !== "logIn", "only members may send this");
   if (reader.op === command.OP_TXN) checkedTxn(reader.value(), limits);
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {

@@ -8,6 +8,7 @@ import type { LocalWatches, WatchOrder } from "../../client/watches/watches.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, Watched } from "../../node/context/boundary.ts";
 import { WATCHED_CREDIT_BYTES, watchedOf } from "./protocol.ts";
+import type { WatchRights } from "../../client/watches/judged-watch.ts";
 
 /** The stream of the watch. */
 export interface WatchOutlet {
@@ -25,8 +26,8 @@ export class RelayedWatch implements WatchReader {
   readonly #outlet: WatchOutlet;
   #creditBytes = 0;
 
-  constructor(watches: LocalWatches, order: WatchOrder, id: CallId, outlet: WatchOutlet) {
-    this.member = new FeedMember(watches, order, this);
+  constructor(watches: LocalWatches, order: WatchOrder, id: CallId, outlet: WatchOutlet, rights: WatchRights) {
+    this.member = new FeedMember(watches, order, this, rights);
     this.#id = id;
     this.#outlet = outlet;
   }

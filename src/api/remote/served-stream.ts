@@ -12,6 +12,8 @@ import type { MessageInit } from "../schema/messages.ts";
 import { checkedCall, checkedWatch, type AnsweredCall, type RemoteRequest } from "./checked-requests.ts";
 import { packAnswer, STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX, type MemberLimits, type RemoteAnswer } from "./protocol.ts";
 import { RelayedWatch, type WatchOutlet } from "./relayed-watch.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import { UserCalls } from "../../client/auth/user-calls.ts";
 
 /** The calls of one stream: those under way, and as many scans and backups between two pages. */
 const RELAYED_MAX = 2 * STREAM_CALLS_MAX;
@@ -24,6 +26,8 @@ const ENDED_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt
 
 export interface ServedStreamOptions {
   readonly engine: EngineInternals;
+  /** All requests of the stream are judged as this caller's. */
+  readonly caller: Caller;
   /** The memory for the calls of all streams. */
   readonly room: AnswerRoom;
   readonly messageBytesMax: number;
@@ -45,6 +49,7 @@ interface Relayed {
 export class ServedStream implements WatchOutlet {
   readonly #options: ServedStreamOptions;
   readonly #engine: EngineInternals;
+  readonly #sender: UserCalls;
   readonly #limits: MemberLimits;
   /** Both maps have the client's ids as keys. */
   readonly #calls = new Map<CallId, Relayed>();
@@ -61,6 +66,7 @@ export class ServedStream implements WatchOutlet {
   constructor(options: ServedStreamOptions) {
     this.#options = options;
     this.#engine = options.engine;
+    this.#sender = new UserCalls(options.engine.context, options.engine.gate, options.caller);
     const { requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin } = options.engine.context.settings;
     this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
   }
@@ -85,7 +91,13 @@ export class ServedStream implements WatchOutlet {
     else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "its id is in use");
     else if (watch === undefined) this.#relay(request);
     else {
-      const relayed = new RelayedWatch(this.#engine.watches, checkedWatch(watch, this.#engine.watches.count), id, this);
+      const relayed = new RelayedWatch(
+        this.#engine.watches,
+        checkedWatch(watch, this.#engine.watches.count),
+        id,
+        this,
+        this.#sender,
+      );
       this.#watches.set(id, relayed);
       relayed.credit(watch.credit_bytes);
       relayed.member.open();
@@ -142,7 +154,7 @@ export class ServedStream implements WatchOutlet {
     const isWrite = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
     try {
       const own = this.#forNode(call);
-      const asked = this.#engine.context.calls.ask(call.timeoutMs, (id) => ({ ...own, call: id }), isWrite);
+      const asked = this.#sender.ask(call.timeoutMs, (id) => ({ ...own, call: id }), isWrite);
       relayed.id = asked.call;
       const answer = await asked.reply;
       if (this.#calls.get(call.call) === relayed) this.#onAnswer(relayed, answer);
@@ -208,9 +220,8 @@ export class ServedStream implements WatchOutlet {
   }
 
   #cancelAtNode({ call, id }: Relayed): void {
-    const { calls } = this.#engine.context;
-    calls.cancel(id);
-    if (isHeldCall(call)) calls.tell({ kind: "cancel", call: id });
+    this.#sender.cancel(id);
+    if (isHeldCall(call)) this.#sender.tell({ kind: "cancel", call: id });
   }
 
   #forget({ call, bytes }: Relayed): void {

@@ -21,7 +21,7 @@ const PEER_URL_DEFAULT = "http://localhost:2380";
 export function clusterService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Cluster"> {
   return {
     MemberAdd: async ({ peerURLs, isLearner }, call) => {
-      const peerAddress = addressOf(peerURLs);
+      const peerAddress = peerAddressOf(peerURLs);
       context.admit(call);
       try {
         const role = isLearner ? "learner" : "voter";
@@ -44,7 +44,7 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
     MemberUpdate: async ({ ID: id, peerURLs }, call) => {
       context.admit(call);
       await memberOf(context, id);
-      const peerAddress = addressOf(peerURLs);
+      const peerAddress = peerAddressOf(peerURLs);
       return change(context, () =>
         context.backend.client.cluster.updateAddress(id, peerAddress, { timeoutMs: REQUEST_TIMEOUT_MS }),
       );
@@ -106,7 +106,7 @@ export function changeError(error: unknown): unknown {
  * Returns the address in the form of the engine. Throws etcd's error if a URL is not one of a
  * member. As in etcd, it has a port and no path.
  */
-function addressOf(peerURLs: readonly string[]): string {
+export function peerAddressOf(peerURLs: readonly string[]): string {
   const places = peerURLs.map((url) => {
     const [, scheme, place] = /^(https?|unixs?):\/\/(.+)$/.exec(url) ?? [];
     return scheme?.startsWith("unix") === true ? `unix:${place}` : place;

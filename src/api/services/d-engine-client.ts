@@ -19,6 +19,7 @@ import type { ServiceContext } from "../service-context.ts";
 import { encodeProto } from "../codec/message-codec.ts";
 import { memberOf } from "./cluster.ts";
 import { longMessage } from "./long-range.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 type ClientResponse = MessageInit<"d_engine.client.ClientResponse">;
 type WriteRequest = ProtoMessage<"d_engine.client.ClientWriteRequest">;
@@ -42,10 +43,10 @@ const SLASH = 0x2f;
 /** Returns the handlers of the client service. */
 export function raftClientService(context: ServiceContext): ServiceHandlers<"d_engine.client.RaftClientService"> {
   return {
-    HandleClientWrite: (request) => answer(context, () => write(context, request)),
+    HandleClientWrite: (request, _call, caller) => answer(context, () => write(context, request, caller)),
     HandleClientRead: (request) => answer(context, () => read(context, request)),
     HandleClientScan: (request) => scan(context, request),
-    Watch: (request, call) => watch(context, request, call),
+    Watch: (request, call, caller) => watch(context, request, call, caller),
     WatchMembership: (_request, call) => watchMembership(context, call),
   };
 }
@@ -113,8 +114,8 @@ function addressOf(context: ServiceContext, member: Members["members"][number]):
   const own = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
   return (own ?? member.clientAddresses[0])?.replace(/^https?:\/\//, "");
 }
-async function write(context: ServiceContext, { command }: WriteRequest): Promise<ClientResponse> {
-  const { client } = context.backend;
+async function write(context: ServiceContext, { command }: WriteRequest, caller: Caller): Promise<ClientResponse> {
+  const client = context.backend.clientOf(caller);
   if (command?.insert !== undefined) {
     const { key, value, ttl_secs: ttl } = command.insert;
     await client.put(key, value, ttl === 0 ? {} : { ttlMs: ttl * 1_000 });
@@ -170,6 +171,8 @@ async function answer(context: ServiceContext, act: () => Promise<ClientResponse
     return await act();
   } catch (error) {
     if (!EngineError.is(error)) throw error;
+    // This protocol has no numbers for these errors.
+    if (error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw wireError(error);
     return errorResponse(context, error);
   }
 }
@@ -221,6 +224,7 @@ function watch(
   context: ServiceContext,
   request: ProtoMessage<"d_engine.client.WatchRequest">,
   call: ResponseStream<ServiceAnswer<"d_engine.client.WatchResponse">>,
+  caller: Caller,
 ): void {
   const interval = watchedInterval(Uint8Array.from(request.key), request.prefix);
   let watched: BackendWatch | undefined = undefined;
@@ -255,6 +259,7 @@ function watch(
         call.fail(wireError(error));
       },
     },
+    caller,
   );
 }
 

@@ -24,20 +24,21 @@ import type { ServiceContext } from "../service-context.ts";
 import { CallWatches } from "./call-watches.ts";
 import { kvMessage } from "./kv-requests.ts";
 import { grant } from "./lease.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /** Returns the handlers. */
 export function electionService(context: ServiceContext): ServiceHandlers<"v3electionpb.Election"> {
   return {
-    Campaign: (request, call) => {
+    Campaign: (request, call, caller) => {
       context.admit(call);
-      return withRoom(context, request, () => campaign(context, request, call));
+      return withRoom(context, request, () => campaign(context, request, call, caller));
     },
-    Proclaim: async (request, call) => {
+    Proclaim: async (request, call, caller) => {
       context.admit(call);
       const { leader, value } = request;
       if (leader === undefined) throw etcdError("leaderFieldMissing");
       const held = { key: leader.key, createRevision: leader.rev };
-      const { succeeded, revision } = await ifHeld(context, held, putOf(leader.key, value, leader.lease));
+      const { succeeded, revision } = await ifHeld(context, caller, held, putOf(leader.key, value, leader.lease));
       if (!succeeded) throw etcdError("electionNotLeader");
       return { header: context.header(revision) };
     },
@@ -53,12 +54,12 @@ export function electionService(context: ServiceContext): ServiceHandlers<"v3ele
       if (request.name.length > KEY_BYTES_MAX) throw etcdError("requestTooLarge");
       return withRoom(context, { name: request.name }, () => observe(context, Uint8Array.from(request.name), call));
     },
-    Resign: async (request, call) => {
+    Resign: async (request, call, caller) => {
       context.admit(call);
       const { leader } = request;
       if (leader === undefined) throw etcdError("leaderFieldMissing");
       const held = { key: leader.key, createRevision: leader.rev };
-      const { revision } = await ifHeld(context, held, { kind: "delete", where: leader.key, prevKv: false });
+      const { revision } = await ifHeld(context, caller, held, { kind: "delete", where: leader.key, prevKv: false });
       return { header: context.header(revision) };
     },
   };
@@ -68,19 +69,23 @@ async function campaign(
   context: ServiceContext,
   request: ProtoMessage<"v3electionpb.CampaignRequest">,
   call: CallContext,
+  caller: Caller,
 ): Promise<MessageInit<"v3electionpb.CampaignResponse">> {
   const name = Uint8Array.from(request.name);
   const value = Uint8Array.from(request.value);
-  const lease = request.lease === NO_ID ? (await grant(context, { TTL: CANDIDATE_LEASE_TTL, ID: NO_ID })).ID! : request.lease;
-  const candidacy = await stand(context, { key: candidateKey(name, lease), value, lease });
+  const lease =
+    request.lease === NO_ID ? (await grant(context, { TTL: CANDIDATE_LEASE_TTL, ID: NO_ID }, caller)).ID! : request.lease;
+  const candidacy = await stand(context, caller, { key: candidateKey(name, lease), value, lease });
   if (!candidacy.isNew && compareBytes(candidacy.value, value) !== 0) {
-    const proclaimed = await ifHeld(context, candidacy, putOf(candidacy.key, value, lease)).catch(async (error: unknown) => {
-      // A candidate whose value cannot be written would keep the others waiting, so its key is
-      // deleted. If that fails too, the key is deleted when its lease ends. The client is told the
-      // first error.
-      await ifHeld(context, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {});
-      throw error;
-    });
+    const proclaimed = await ifHeld(context, caller, candidacy, putOf(candidacy.key, value, lease)).catch(
+      async (error: unknown) => {
+        // A candidate whose value cannot be written would keep the others waiting, so its key is
+        // deleted. If that fails too, the key is deleted when its lease ends. The client is told the
+        // first error.
+        await ifHeld(context, caller, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {});
+        throw error;
+      },
+    );
     if (!proclaimed.succeeded) throw etcdError("electionNotLeader");
   }
   await waitForTurn(context, name, candidacy, { call, gone: "electionNotLeader" });
@@ -92,7 +97,7 @@ async function campaign(
   };
 }
 
-function putOf(key: Uint8Array, value: Uint8Array, lease: string): Parameters<typeof ifHeld>[2] {
+function putOf(key: Uint8Array, value: Uint8Array, lease: string): Parameters<typeof ifHeld>[3] {
   return {
     kind: "put",
     key,

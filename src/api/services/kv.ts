@@ -3,7 +3,7 @@
  * batch of the tick, and from the packed answer into the bytes of the response. txn.ts handles
  * transactions.
  */
-import type { ReadWaiter, WriteWaiter } from "../../client/calls/calls.ts";
+import type { ReadWaiter, WriteWaiter } from "../../client/calls/call-sender.ts";
 import type { PutCommandOptions } from "../../core/kv/commands/command.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
@@ -25,6 +25,7 @@ import { packingStatus, type ServiceContext } from "../service-context.ts";
 import { checkPutRequest, checkRangeRequest, isPoint, isSortedLate, readRangeRequest, sortLate } from "./kv-requests.ts";
 import { longDeletion, longResponse, rangeStream } from "./long-range.ts";
 import { txn } from "./txn.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /**
  * An answer up to about this size is read once and kept in memory. A larger one is read twice, page
@@ -44,10 +45,10 @@ export function kvService(context: ServiceContext): ServiceHandlers<"etcdserverp
   return {
     Range: (request, call) => range(context, request, call),
     RangeStream: (request, call) => rangeStream(context, request, call),
-    Put: (request, call) => put(context, request, call),
-    DeleteRange: (request, call) => deleteRange(context, request, call),
-    Txn: (request, call) => txn(context, request, call),
-    Compact: (request, call) => compact(context, request, call),
+    Put: (request, call, caller) => put(context, request, call, caller),
+    DeleteRange: (request, call, caller) => deleteRange(context, request, call, caller),
+    Txn: (request, call, caller) => txn(context, request, call, caller),
+    Compact: (request, call, caller) => compact(context, request, call, caller),
   };
 }
 
@@ -119,7 +120,7 @@ async function rangeAnswer(context: ServiceContext, request: RangeMessage): Prom
   }
 }
 
-function put(context: ServiceContext, request: PutMessage, call: CallContext): Later<Uint8Array> {
+function put(context: ServiceContext, request: PutMessage, call: CallContext, caller: Caller): Later<Uint8Array> {
   checkPutRequest(request);
   context.admit(call);
   const plain = request.lease === NO_ID && !request.prev_kv && !request.ignore_value && !request.ignore_lease;
@@ -135,7 +136,7 @@ function put(context: ServiceContext, request: PutMessage, call: CallContext): L
   try {
     backend.writes().put(request.key, request.value, options);
     const waiter = new PutWaiter(context, request.prev_kv ? request.key : undefined);
-    backend.wrote(waiter);
+    backend.wrote(waiter, caller);
     return waiter;
   } catch (error) {
     throw packingStatus(error);
@@ -183,11 +184,13 @@ function deleteRange(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.DeleteRangeRequest">,
   call: CallContext,
+  caller: Caller,
 ): Promise<Uint8Array | LongMessage> {
   if (request.key.length === 0) throw etcdError("emptyKey");
   context.admit(call);
   const options = { prevKv: request.prev_kv };
   return context.write<Uint8Array | LongMessage>(
+    caller,
     (batch) => {
       if (request.range_end.length === 0) batch.deleteKey(request.key, options);
       else batch.deleteRange(readInterval(request.key, request.range_end), options);
@@ -210,9 +213,11 @@ function compact(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.CompactionRequest">,
   call: CallContext,
+  caller: Caller,
 ): Promise<ServiceAnswer<"etcdserverpb.CompactionResponse">> {
   context.admit(call);
   return context.write(
+    caller,
     (batch) => batch.compact(Math.max(0, request.revision)),
     (reader) => ({ header: context.header(reader.revision) }),
   );

@@ -11,6 +11,7 @@ import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
 import { encodeLeases } from "../kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /**
  * The shortest time to live, in seconds. Shorter ones are raised to it. It is one and a half
@@ -27,24 +28,25 @@ const ID_TRIES = 8;
 /** Returns the handlers. */
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
   return {
-    LeaseGrant: async (request, call) => {
+    LeaseGrant: async (request, call, caller) => {
       context.admit(call);
-      return grant(context, request);
+      return grant(context, request, caller);
     },
-    LeaseRevoke: (request, call) => {
+    LeaseRevoke: (request, call, caller) => {
       context.admit(call);
       return context.write(
+        caller,
         (batch) => batch.revokeLease(request.ID),
         (reader) => ({ header: context.header(reader.revision) }),
       );
     },
-    LeaseKeepAlive: (call) => {
+    LeaseKeepAlive: (call, caller) => {
       context.admit(call);
-      return keepAlive(context, call);
+      return keepAlive(context, call, caller);
     },
-    LeaseTimeToLive: (request, call) => {
+    LeaseTimeToLive: (request, call, caller) => {
       context.admit(call);
-      return timeToLive(context, request);
+      return timeToLive(context, request, caller);
     },
     LeaseLeases: (_request, call) => {
       context.admit(call);
@@ -57,6 +59,7 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
 export async function grant(
   context: ServiceContext,
   request: Pick<ProtoMessage<"etcdserverpb.LeaseGrantRequest">, "TTL" | "ID">,
+  caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.LeaseGrantResponse">> {
   if (request.TTL > TTL_MAX) throw etcdError("leaseTtlTooLarge");
   const ttl = Math.max(TTL_MIN, request.TTL);
@@ -64,6 +67,7 @@ export async function grant(
     const id = request.ID === NO_ID ? leaseId(context.backend.random) : request.ID;
     try {
       return await context.write(
+        caller,
         (batch) => batch.grantLease(id, ttl * 1_000),
         (reader) => ({ header: context.header(reader.revision), ID: id, TTL: ttl }),
       );
@@ -91,7 +95,7 @@ type KeepAliveCall = DuplexStream<
  * Answers each request of a stream, in order. It reads no further while many answers wait, so a
  * client that sends without reading gets no more than its share of the server.
  */
-async function keepAlive(context: ServiceContext, call: KeepAliveCall): Promise<void> {
+async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: Caller): Promise<void> {
   const forgetStop = context.onStop(() => call.fail(etcdError("stopped")));
   let answers: Promise<void> = Promise.resolve();
   let waiting = 0;
@@ -107,7 +111,7 @@ async function keepAlive(context: ServiceContext, call: KeepAliveCall): Promise<
     call.sendHead();
     for await (const request of call) {
       waiting++;
-      answers = answer(answers, renew(context, request.ID));
+      answers = answer(answers, renew(context, request.ID, caller));
       // The client must be told at once, and not when it sends its next request.
       answers.catch((error: unknown) => call.fail(error));
       if (waiting >= RENEWALS_MAX) await answers;
@@ -118,9 +122,10 @@ async function keepAlive(context: ServiceContext, call: KeepAliveCall): Promise<
   }
 }
 
-function renew(context: ServiceContext, id: string): Promise<MessageInit<"etcdserverpb.LeaseKeepAliveResponse">> {
+function renew(context: ServiceContext, id: string, caller: Caller): Promise<MessageInit<"etcdserverpb.LeaseKeepAliveResponse">> {
   if (id === NO_ID) return Promise.resolve({ header: context.header(), ID: id });
   return context.write(
+    caller,
     (batch) => batch.renewLeases([id]),
     (reader) => ({ header: context.header(reader.revision), ID: id, TTL: seconds(reader.renewedTtlMs(0)) }),
     true,
@@ -137,12 +142,13 @@ function seconds(ms: number): number {
 async function timeToLive(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.LeaseTimeToLiveRequest">,
+  caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.LeaseTimeToLiveResponse">> {
   try {
     const found =
       request.ID === NO_ID
         ? undefined
-        : await context.backend.client.leases.get(request.ID, { keys: request.keys, timeoutMs: REQUEST_TIMEOUT_MS });
+        : await context.backend.clientOf(caller).leases.get(request.ID, { keys: request.keys, timeoutMs: REQUEST_TIMEOUT_MS });
     const header = context.header();
     if (found === undefined) return { header, ID: request.ID, TTL: -1 };
     return {

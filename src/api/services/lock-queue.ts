@@ -4,7 +4,7 @@
  * (name/lease). So clients that build locks on plain keys and clients that use this service exclude
  * each other.
  */
-import { intervalOf, type KeyInterval } from "../../core/bytes.ts";
+import { equalBytes, intervalOf, type KeyInterval } from "../../core/bytes.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
@@ -14,6 +14,7 @@ import type { CallContext } from "../../rpc/index.ts";
 import { etcdError, wireError, type EtcdErrorName } from "../etcd-errors.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { CallWatches } from "./call-watches.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /**
  * The time to live of the lease that the server grants to a candidate without one, in seconds.
@@ -63,6 +64,12 @@ export function candidateKey(name: Uint8Array, lease: string): Uint8Array {
   return Buffer.concat([name, Buffer.from(`/${id.toString(16)}`)]);
 }
 
+/** Tells whether the key and its lease are those of a candidate. */
+export function isCandidate(key: Uint8Array, lease: string | undefined): boolean {
+  const ending = lease === undefined ? undefined : candidateKey(NOTHING, lease);
+  return ending !== undefined && equalBytes(key.subarray(-ending.length), ending);
+}
+
 /** The key of a candidate, as it was read. */
 export interface Candidacy {
   readonly key: Uint8Array;
@@ -76,6 +83,7 @@ export interface Candidacy {
 /** Creates the key of a candidate if it does not exist. Rejects with an error for clients. */
 export function stand(
   context: ServiceContext,
+  caller: Caller | undefined,
   candidate: { readonly key: Uint8Array; readonly value: Uint8Array; readonly lease: string },
 ): Promise<Candidacy> {
   const { key, value, lease } = candidate;
@@ -92,6 +100,7 @@ export function stand(
   const txn: TxnCommand = { compare: [created(key, 0)], success: [put], failure: [{ kind: "get", key }] };
   return context
     .write(
+      caller,
       (batch) => batch.txn(packTxn(txn)),
       (reader): Candidacy => {
         const { revision, succeeded } = reader;
@@ -119,12 +128,14 @@ function rejectAsRecipe(error: unknown): never {
  */
 export function ifHeld(
   context: ServiceContext,
+  caller: Caller | undefined,
   held: { readonly key: Uint8Array; readonly createRevision: number },
   op: TxnCommandOp,
 ): Promise<{ readonly succeeded: boolean; readonly revision: number }> {
   const txn: TxnCommand = { compare: [created(held.key, held.createRevision)], success: [op], failure: [] };
   return context
     .write(
+      caller,
       (batch) => batch.txn(packTxn(txn)),
       ({ succeeded, revision }) => ({ succeeded, revision }),
     )
@@ -212,7 +223,8 @@ export async function waitForTurn(
     }
   } catch (error) {
     if (candidacy.isNew) {
-      ifHeld(context, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {
+      // The server itself deletes the key, because the caller may just have lost that right.
+      ifHeld(context, undefined, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {
         // The key is deleted when its lease ends.
       });
     }

@@ -2,25 +2,33 @@
  * The Lock service. A lock is held while its key exists, which is until Unlock is called or its
  * lease ends.
  */
-import { CANDIDATE_LEASE_TTL, candidateKey, stand, waitForTurn, withRoom } from "./lock-queue.ts";
+import { CANDIDATE_LEASE_TTL, candidateKey, isCandidate, stand, waitForTurn, withRoom } from "./lock-queue.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../handlers.ts";
-import { etcdError } from "../etcd-errors.ts";
+import { etcdError, wireError } from "../etcd-errors.ts";
 import { NO_ID, type MessageInit, type ProtoMessage } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { grant } from "./lease.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 
 /** Returns the handlers. */
 export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.Lock"> {
   return {
-    Lock: (request, call) => {
+    Lock: (request, call, caller) => {
       context.admit(call);
-      return withRoom(context, request, () => lock(context, request, call));
+      return withRoom(context, request, () => lock(context, request, call, caller));
     },
-    Unlock: (request, call) => {
+    Unlock: async (request, call, caller) => {
       context.admit(call);
       if (request.key.length === 0) throw etcdError("recipeEmptyKey");
+      // Any other key stays as it is. The server reads it, because the caller may only have the right to write.
+      const kv = await new Promise<UnpackedKv | undefined>((take, reject) => {
+        context.backend.read(request.key, "linearizable", { take, reject });
+      }).catch((error: unknown) => Promise.reject(wireError(error) as Error));
+      if (kv === undefined || !isCandidate(request.key, kv.lease)) return { header: context.header() };
       return context.write(
+        caller,
         (batch) => batch.deleteKey(request.key),
         (reader) => ({ header: context.header(reader.revision) }),
       );
@@ -32,10 +40,12 @@ async function lock(
   context: ServiceContext,
   request: ProtoMessage<"v3lockpb.LockRequest">,
   call: CallContext,
+  caller: Caller,
 ): Promise<MessageInit<"v3lockpb.LockResponse">> {
   const name = Uint8Array.from(request.name);
-  const lease = request.lease === NO_ID ? (await grant(context, { TTL: CANDIDATE_LEASE_TTL, ID: NO_ID })).ID! : request.lease;
-  const candidacy = await stand(context, { key: candidateKey(name, lease), value: new Uint8Array(0), lease });
+  const lease =
+    request.lease === NO_ID ? (await grant(context, { TTL: CANDIDATE_LEASE_TTL, ID: NO_ID }, caller)).ID! : request.lease;
+  const candidacy = await stand(context, caller, { key: candidateKey(name, lease), value: new Uint8Array(0), lease });
   const { hasWaited, revision } = await waitForTurn(context, name, candidacy, { call, gone: "sessionExpired" });
   return { header: context.header(hasWaited ? revision : candidacy.revision), key: candidacy.key };
 }

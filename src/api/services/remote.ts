@@ -9,7 +9,7 @@ import type { ServiceContext } from "../service-context.ts";
 export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
   const room = new AnswerRoom(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
   return {
-    Calls: async (call) => {
+    Calls: async (call, caller) => {
       let writable: Promise<void> | undefined;
       const onWritable = (): void => {
         writable = undefined;
@@ -18,6 +18,7 @@ export function remoteService(context: ServiceContext, messageBytesMax: number):
       const end = (error: unknown): void => call.fail(wireError(error));
       const stream = new ServedStream({
         engine: context.backend.internals,
+        caller,
         room,
         messageBytesMax,
         end,

@@ -22,6 +22,8 @@ import { encodeProto } from "../codec/message-codec.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 import { packingStatus, type ServiceContext } from "../service-context.ts";
 import { checkPutRequest, checkRangeRequest, isSortedLate, readRangeRequest, sortLate } from "./kv-requests.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import { needsOfTxn } from "../../core/kv/commands/command-needs.ts";
 
 type TxnMessage = ProtoMessage<"etcdserverpb.TxnRequest">;
 type OpMessage = ProtoMessage<"etcdserverpb.RequestOp">;
@@ -38,13 +40,15 @@ export function txn(
   context: ServiceContext,
   request: TxnMessage,
   call: CallContext,
+  caller: Caller,
 ): Promise<ServiceAnswer<"etcdserverpb.TxnResponse">> {
   const { txnOpsMax } = context.backend;
   const command = txnCommand(request, txnOpsMax);
   context.admit(call);
   const isRead = [...request.success, ...request.failure].every((op) => op.request_range !== undefined);
-  if (isRead) return read(context, request, command);
+  if (isRead) return read(context, request, command, caller);
   return context.write(
+    caller,
     (batch) => batch.txn(packTxn(command, txnOpsMax)),
     (reader) => answerOf(context, request, reader),
   );
@@ -58,6 +62,7 @@ async function read(
   context: ServiceContext,
   request: TxnMessage,
   command: TxnCommand,
+  caller: Caller,
 ): Promise<ServiceAnswer<"etcdserverpb.TxnResponse">> {
   const ops = [...request.success, ...request.failure];
   const isLocal = ops.length > 0 && ops.every((op) => op.request_range?.serializable === true);
@@ -67,6 +72,9 @@ async function read(
       () => packTxn(command, context.backend.txnOpsMax).slice(),
       isLocal ? "eventual" : "linearizable",
     );
+    const { gate } = context.backend.internals;
+    const refusal = gate.isOpenTo(caller) ? undefined : gate.refusal(caller, needsOfTxn(command));
+    if (refusal !== undefined) throw refusal;
     const reader = new ResultReader(results);
     reader.next();
     return answerOf(context, request, reader);
@@ -91,7 +99,7 @@ function answerOf(context: ServiceContext, request: TxnMessage, reader: ResultRe
  * Returns the transaction as a command of the engine. Refuses what etcd refuses before it reads the
  * data.
  */
-function txnCommand(request: TxnMessage, opsLeft: number): TxnCommand {
+export function txnCommand(request: TxnMessage, opsLeft: number): TxnCommand {
   const { compare, success, failure } = request;
   const own = Math.max(compare.length, success.length, failure.length);
   if (own > opsLeft) throw etcdError("tooManyOps");

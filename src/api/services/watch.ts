@@ -8,9 +8,9 @@ import { WatchStream } from "../watches/watch-stream.ts";
 /** Returns the handlers. */
 export function watchService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Watch"> {
   return {
-    Watch: (call) => {
+    Watch: (call, caller) => {
       context.admit(call);
-      const stream = new WatchStream(context, call);
+      const stream = new WatchStream(context, call, caller);
       stream.start();
     },
   };

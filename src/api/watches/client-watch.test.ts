@@ -16,6 +16,7 @@ import { engineBackend } from "../backend.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import { ServiceContext } from "../service-context.ts";
 import { WatchStream, type WatchCall } from "./watch-stream.ts";
+import { ANONYMOUS } from "../../core/kv/accounts/caller.ts";
 
 const bytes = (text: string): Uint8Array => new Uint8Array(Buffer.from(text));
 
@@ -73,7 +74,7 @@ class Client {
       drained: () => new Promise<void>((resolve) => (this.#drained = resolve)),
       fail: (error: unknown) => (this.ended = error),
     };
-    new WatchStream(context, call as unknown as WatchCall).start();
+    new WatchStream(context, call as unknown as WatchCall, ANONYMOUS).start();
     const range = { key: bytes(key), range_end: bytes(`${key}~`), prev_kv: options.prevKv ?? false, fragment: this.takesParts };
     this.#request({ create_request: { ...range, start_revision: options.fromRevision ?? 0, watch_id: NO_ID } });
   }

@@ -3,7 +3,7 @@
  */
 import type { KeyInterval } from "../../core/bytes.ts";
 import { EngineError } from "../../errors.ts";
-import { ETCD_ERRORS } from "../etcd-errors.ts";
+import { cancelReasonOf, ETCD_ERRORS } from "../etcd-errors.ts";
 import { WHOLE_BYTES_MAX, type WatchFeed } from "../../client/watches/feed.ts";
 import { FeedMember, READ_ALONE, type WatchReader } from "../../client/watches/feed-member.ts";
 import type { PackedEvents } from "../backend.ts";
@@ -63,7 +63,7 @@ export class StreamWatch implements WatchReader {
       initial: false,
       onGap: "throw" as const,
     };
-    this.#watch = new FeedMember(stream.context.backend.watches, wanted, this);
+    this.#watch = new FeedMember(stream.context.backend.watches, wanted, this, stream.rights);
   }
 
   /** Opens the watch. It must be called once. */
@@ -205,6 +205,8 @@ export class StreamWatch implements WatchReader {
   }
 
   onEnd(error: unknown): void {
+    if (EngineError.is(error, "UNAUTHENTICATED") || EngineError.is(error, "PERMISSION_DENIED"))
+      return this.#stream.onDenied(this, cancelReasonOf(error));
     const isRefusal = this.creation.response === undefined && EngineError.is(error, "OVERLOADED");
     if (isRefusal) this.#stream.onRefused(this, ETCD_ERRORS.tooManyRequests[1]);
     else this.#stream.fail(error);

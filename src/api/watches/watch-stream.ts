@@ -14,6 +14,8 @@ import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.t
 import type { ServiceContext } from "../service-context.ts";
 import type { LongRevision } from "../long-revision.ts";
 import { StreamWatch } from "./client-watch.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { WatchRights } from "../../client/watches/judged-watch.ts";
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
 /** The request that creates a watch. */
@@ -54,11 +56,12 @@ export interface Creation {
 /** One stream. */
 export class WatchStream {
   readonly context: ServiceContext;
+  readonly rights: WatchRights;
   readonly #call: WatchCall;
   readonly #watches = new Map<string, StreamWatch>();
   /**
-   * The ids of watches that were cancelled because of a compaction. Clients then cancel them too.
-   * They count for the bound on watches.
+   * The ids of watches that were cancelled because of a compaction or a lost right. Clients then
+   * cancel them too. They count for the bound on watches.
    */
   readonly #compacted = new Set<string>();
   /** The created watches and other answers that were not sent yet, in the order of the requests. */
@@ -79,7 +82,8 @@ export class WatchStream {
   #leaderCheck: Timer | undefined;
   #forgetStop: (() => void) | undefined;
 
-  constructor(context: ServiceContext, call: WatchCall) {
+  constructor(context: ServiceContext, call: WatchCall, caller: Caller) {
+    this.rights = context.backend.contextOf(caller).calls;
     this.context = context;
     this.#call = call;
   }
@@ -215,6 +219,16 @@ export class WatchStream {
     this.#watches.delete(id);
     watch.close();
     this.#onProgressOf(watch, Number.POSITIVE_INFINITY);
+  }
+
+  /** Says that the watch has lost its right. The other watches of the stream continue. */
+  onDenied(watch: StreamWatch, reason: string): void {
+    if (watch.creation.response === undefined) return this.onRefused(watch, reason);
+    this.#forget(watch.id);
+    this.#compacted.add(watch.id);
+    const response = { header: this.context.header(), watch_id: watch.id, canceled: true, cancel_reason: reason };
+    this.#unanswered.push({ watch: undefined, response });
+    this.#answer();
   }
 
   /** Says that the history that the watch needs is gone. */

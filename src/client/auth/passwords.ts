@@ -11,6 +11,7 @@ import { VERSION } from "../../version.ts";
 import { checkNumber } from "../checks.ts";
 import { FairTurns, type Asker } from "./fair-turns.ts";
 import type { PasswordAnswer, PasswordOrder } from "./password-worker.ts";
+import { isPasswordHash } from "../../core/kv/accounts/account-change.ts";
 
 /** The costs that bcrypt knows, and etcd's default. Each step doubles the time. */
 export const BCRYPT_COSTS = { min: 4, max: 31, usual: 10 } as const;
@@ -21,13 +22,7 @@ const WAITING_MAX = 4_096;
 const IDLE_MS = 10_000;
 /** A thread that needs longer for one hash is ended. The highest cost would hold it for days. */
 const HASH_MS_MAX = 60_000;
-const HASH_FORM = /^\$2[aby]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z0-9]{53}$/;
 const APPLICATION: Asker = { source: "" };
-
-/** Tells whether the text has the form of a bcrypt hash that can be checked. */
-export function isPasswordHash(text: string): boolean {
-  return HASH_FORM.test(text);
-}
 
 /** Returns why the text cannot be a password, or undefined if it can. */
 export function passwordProblem(password: string): string | undefined {

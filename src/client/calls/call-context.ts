@@ -16,6 +16,7 @@ import type { Calls } from "./calls.ts";
 import type { Consistency } from "../../node/context/boundary.ts";
 import type { ReadOptions } from "../kv.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
+import type { CallSender } from "./call-sender.ts";
 
 /** The options of every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
@@ -40,9 +41,12 @@ export interface CommandCall {
   readonly explain?: (error: EngineError) => EngineError;
 }
 
-/** Each engine has one. */
-export class EngineContext {
-  readonly calls: Calls;
+/** The context of calls that may be the application's or a user's. */
+export type SenderContext = EngineContext<CallSender>;
+
+/** Each engine has one, and so has each client of a user. */
+export class EngineContext<Sender extends CallSender = Calls> {
+  readonly calls: Sender;
   readonly clock: Clock;
   readonly settings: EngineSettings;
   /**
@@ -53,7 +57,7 @@ export class EngineContext {
   /** It is undefined without the option `audit`. */
   audit: AuditLog | undefined = undefined;
 
-  constructor(parts: { readonly calls: Calls; readonly clock: Clock; readonly settings: EngineSettings }) {
+  constructor(parts: { readonly calls: Sender; readonly clock: Clock; readonly settings: EngineSettings }) {
     this.calls = parts.calls;
     this.clock = parts.clock;
     this.settings = parts.settings;

@@ -4,37 +4,16 @@
  * Every promise settles exactly once, whatever the node does.
  */
 import { failure } from "../caller-stack.ts";
-import { refusalError, tooMuch } from "./refusal-errors.ts";
+import { refusalError } from "./refusal-errors.ts";
 import { COMMANDS_MAX } from "../../core/kv/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { AnswerReader, ReadBatch, READS_MAX } from "../../core/kv/reads/point-reads.ts";
-import { ResultReader, type UnpackedKv } from "../../core/kv/results/result.ts";
-import type { ClusterChange } from "../../core/raft/membership.ts";
-import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import { EngineError, fromWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/boundary.ts";
-
-export type RangeReply = FromNode & { readonly kind: "range" };
-
-/** A call under way, with the promise of its answer. */
-export interface Asked<K extends FromNode["kind"]> {
-  readonly call: CallId;
-  readonly reply: Promise<FromNode & { readonly kind: K }>;
-}
-
-/**
- * The promise of one write. `take` reads the write's own result, at which the reader stands. If it
- * throws an EngineError, the write rejects with that.
- */
-export interface WriteWaiter {
-  take(reader: ResultReader): void;
-  reject(error: EngineError): void;
-}
-
-export interface ReadWaiter {
-  take(answer: UnpackedKv | undefined, revision: number): void;
-  reject(error: EngineError): void;
-}
+import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 
 interface Call {
   readonly isWrite: boolean;
@@ -72,14 +51,6 @@ interface OpenReads {
   readonly timeoutMs: number;
 }
 
-/** How new the answer must be, and how long the call may take. */
-export interface Freshness {
-  readonly consistency: Consistency;
-  readonly minRevision: number;
-  readonly stalenessMsMax?: number | undefined;
-  readonly timeoutMs: number;
-}
-
 /**
  * A batch is closed when it is larger than this. A larger entry would hold up a link or a disk for
  * too long.
@@ -97,7 +68,7 @@ const GRACE_MS = 2_000;
 const TAKEN_BYTES: number = 1 << 20;
 const SWEEP_MS = 500;
 
-export class Calls {
+export class Calls extends CallSender {
   readonly #options: CallsOptions;
   readonly #calls = new Map<CallId, Call>();
   #outbox: ToNode[] = [];
@@ -125,12 +96,12 @@ export class Calls {
    * would give their calls up.
    */
   #livedMs = 0;
-  /** The feature level of the cluster. Commands that are newer are refused here. */
   featureLevel = 1;
   #ended: EngineError | undefined;
   #refusal: EngineError | undefined;
 
   constructor(options: CallsOptions) {
+    super();
     this.#options = options;
     this.#nextCall = options.firstCall ?? 1;
   }
@@ -141,10 +112,6 @@ export class Calls {
     this.#batchBytesMax = bytes;
   }
 
-  /**
-   * Returns the batch of the tick. The caller packs one command into it and then calls wrote().
-   * Throws the error with which the caller's promise must reject.
-   */
   writes(timeoutMs: number, isUrgent = false): CommandBatch {
     this.#admit();
     let writes = isUrgent ? this.#urgentWrites : this.#writes;
@@ -163,8 +130,9 @@ export class Calls {
     return writes.batch;
   }
 
-  /** Says that the command is in the batch that writes() has returned. */
-  wrote(waiter: WriteWaiter): void {
+  /** Without `caller`, the command is the application's. */
+  wrote(waiter: WriteWaiter, caller?: Caller): void {
+    if (caller !== undefined) this.#packed!.batch.calledBy(caller);
     this.#packed!.waiters.push(waiter);
     this.#pending++;
     this.#schedule();
@@ -193,94 +161,18 @@ export class Calls {
     this.#schedule();
   }
 
-  /**
-   * Reads many keys, all as of one revision. 0 means the present one. They have a batch of their
-   * own.
-   */
-  readMany(
-    keys: readonly Uint8Array[],
-    revision: number,
-    options: Freshness,
-  ): { readonly call: CallId; readonly answers: Promise<readonly (UnpackedKv | undefined)[]> } {
-    if (keys.length > READS_MAX) throw invalidArgument("keys", `at most ${READS_MAX} keys can be read as of one revision`);
-    const batch = new ReadBatch();
-    for (const key of keys) batch.get(key);
-    const { call, reply } = this.ask<"read">(options.timeoutMs, (id) => {
-      return { kind: "read", call: id, reads: batch.finish(), count: keys.length, revision, ...options };
-    });
-    const unpack = ({ answers }: { readonly answers: Uint8Array }): readonly (UnpackedKv | undefined)[] => {
-      const reader = new AnswerReader(answers);
-      return keys.map(() => {
-        const answer = reader.next();
-        if (answer === "leftOut") throw tooMuch();
-        return answer;
-      });
-    };
-    return { call, answers: reply.then(unpack) };
-  }
-
-  range(request: Omit<ToNode & { readonly kind: "range" }, "kind" | "call">): Asked<"range"> {
-    return this.ask(request.timeoutMs, (call) => ({ kind: "range", call, ...request }));
-  }
-
-  /**
-   * Sends a transaction that only reads. The packed bytes belong to the node from now on.
-   * `bytesMax` limits the answer, and 0 means the node's own limit.
-   */
-  readTxn(txn: Uint8Array, options: Freshness, bytesMax = 0): Asked<"written"> {
-    return this.ask(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, bytesMax, ...options }));
-  }
-
-  members(timeoutMs: number): Asked<"members"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "members", call, timeoutMs }));
-  }
-
-  leases(timeoutMs: number): Asked<"leases"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "leases", call, consistency: "linearizable", minRevision: 0, timeoutMs }));
-  }
-
-  lease(lease: string, keys: boolean, timeoutMs: number): Asked<"lease"> {
-    return this.ask(timeoutMs, (call) => ({
-      kind: "lease",
-      call,
-      lease,
-      keys,
-      consistency: "linearizable",
-      minRevision: 0,
-      timeoutMs,
-    }));
-  }
-
-  /** If `to` is undefined, the voter that has most of the log takes over. */
-  moveLeader(to: string | undefined, timeoutMs: number): Asked<"moved"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
-  }
-
-  changeMember(change: ClusterChange, timeoutMs: number): Asked<"memberChanged"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "changeMember", call, change, timeoutMs }), true);
-  }
-
-  inspect(timeoutMs: number): Asked<"inspect"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs }));
-  }
-
-  /** `revision` 0 means the newest revision that this node has applied. */
-  hash(revision: number, timeoutMs: number): Asked<"hash"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "hash", call, revision, timeoutMs }));
-  }
-
-  /**
-   * Asks for the next piece of a backup. `backup` 0 begins a backup, and the id of that call then
-   * names it.
-   */
-  backup(backup: CallId, timeoutMs: number): Asked<"backup"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs }));
-  }
-
-  /** Sends a question that is not part of a batch. Its answer has its own kind. */
   ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
+    return this.askAs(this.#nextCall++, timeoutMs, question, isWrite);
+  }
+
+  /** Does the same as ask(), with an id that newId() has given. */
+  askAs<K extends FromNode["kind"]>(
+    call: CallId,
+    timeoutMs: number,
+    question: (call: CallId) => ToNode,
+    isWrite: boolean,
+  ): Asked<K> {
     this.#admit();
-    const call = this.#nextCall++;
     const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
       this.#pending++;
       this.#addBatch(call, timeoutMs, 1, {
@@ -298,7 +190,6 @@ export class Calls {
     this.#refusal ??= refusal;
   }
 
-  /** Sends a message that gets no answer here. It leaves with the tick, in order. */
   tell(message: ToNode): void {
     if (this.#ended === undefined) this.#post(message);
   }

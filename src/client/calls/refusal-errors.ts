@@ -2,6 +2,7 @@ import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
 import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";
 import { sessionError } from "./session-errors.ts";
+import { accountError, isAccountRefusal } from "./account-errors.ts";
 
 /** Returns the caller's error for an error that packing a command has thrown. */
 export function packingError(error: unknown): unknown {
@@ -36,6 +37,7 @@ export function tooMuch(): EngineError {
  */
 export function refusalError(refusal: Refusal): EngineError {
   const { code, max, lease } = refusal;
+  if (isAccountRefusal(code)) return accountError(code);
   switch (code) {
     case "keyBytes":
       return invalidArgument("key", `a key has 1 to ${max} bytes`);

@@ -4,7 +4,7 @@ import { invalidArgument } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { checkOptions, describeValue } from "../checks.ts";
-import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import type { CallOptions } from "../kv.ts";
 import type { Cluster, Member, Members, NewMember } from "../cluster.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -14,13 +14,13 @@ const KNOWN_NEW: ReadonlySet<string> = new Set(["peerAddress", "role"]);
 
 /** Each engine has one. */
 export class ClusterCalls implements Cluster {
-  readonly #context: EngineContext;
+  readonly #context: SenderContext;
 
   readonly #members: () => Members;
   readonly #random: Random;
 
   /** `members` returns what the node has told last. */
-  constructor(context: EngineContext, members: () => Members, random: Random) {
+  constructor(context: SenderContext, members: () => Members, random: Random) {
     this.#context = context;
     this.#members = members;
     this.#random = random;

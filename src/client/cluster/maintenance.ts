@@ -3,7 +3,7 @@ import type { NodeInspection, NodeStatus } from "../../node/context/boundary.ts"
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
 import { checkNumber, checkOptions, describeValue } from "../checks.ts";
-import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
 import type { HashResult, Maintenance, Status } from "../cluster.ts";
 import type { EngineStatus } from "./state-and-members.ts";
@@ -19,10 +19,10 @@ const CURES: Readonly<Record<string, string>> = {
 
 /** Each engine has one. */
 export class LocalMaintenance implements Maintenance {
-  readonly #context: EngineContext;
+  readonly #context: SenderContext;
   readonly #status: EngineStatus;
 
-  constructor(context: EngineContext, status: EngineStatus) {
+  constructor(context: SenderContext, status: EngineStatus) {
     this.#context = context;
     this.#status = status;
   }

@@ -6,8 +6,8 @@
 import { EngineError } from "../../errors.ts";
 import { BackupWriter } from "../../storage/backup/writer.ts";
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
-import { aborted, type EngineContext } from "../calls/call-context.ts";
-import type { Asked } from "../calls/calls.ts";
+import { aborted, type SenderContext } from "../calls/call-context.ts";
+import type { Asked } from "../calls/call-sender.ts";
 import type { Bytes } from "../kv.ts";
 
 export { BACKUP_DIGEST_BYTES } from "../../storage/backup/format.ts";
@@ -21,7 +21,7 @@ const PIECES_AHEAD = 2;
 const PIECE_TIMEOUT_MS = 30_000;
 
 export interface LocalBackupOptions {
-  readonly context: EngineContext;
+  readonly context: SenderContext;
   readonly clusterId: string;
   readonly signal: AbortSignal | undefined;
   /** The time for the whole backup, in milliseconds. */

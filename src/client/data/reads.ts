@@ -9,6 +9,7 @@ import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { invalidArgument } from "../../errors.ts";
 import {
+  SHARED_ACCOUNTS_VERSION,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
   SHARED_LEASE_UNTIL,
@@ -19,8 +20,8 @@ import {
 import { failure } from "../caller-stack.ts";
 import { checkOptions } from "../checks.ts";
 import { toInterval, toKey, writeKey, writtenKey } from "../calls/arguments.ts";
-import { READ_OPTIONS, type EngineContext, type CheckedRead } from "../calls/call-context.ts";
-import type { RangeReply, ReadWaiter } from "../calls/calls.ts";
+import { READ_OPTIONS, type SenderContext, type CheckedRead } from "../calls/call-context.ts";
+import type { RangeReply, ReadWaiter } from "../calls/call-sender.ts";
 import type { Key, KeyMeta, KeyRange, KeyValue, RangeOptions, RangeResult, ReadOptions, Scan } from "../kv.ts";
 import { createKeyMeta, createKeyValue, createKeyValueOf } from "../decoded-kv.ts";
 import { LocalScan } from "./scan.ts";
@@ -34,14 +35,14 @@ const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy"]);
 /** Each engine has one. */
 export class LocalReads {
   #revision = 1;
-  readonly #context: EngineContext;
+  readonly #context: SenderContext;
   /**
    * The memory of the node's table. After a snapshot has replaced the state, it is another one.
    * A node in another process shares none.
    */
   shared: SharedTableReader | undefined;
 
-  constructor(context: EngineContext, shared: SharedTableReader | undefined) {
+  constructor(context: SenderContext, shared: SharedTableReader | undefined) {
     this.#context = context;
     this.shared = shared;
   }
@@ -106,6 +107,11 @@ export class LocalReads {
    */
   peek(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
     return this.#mayReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
+  }
+
+  /** Returns the version of the node's accounts. It is NaN while the node writes it. */
+  accountsVersion(): number {
+    return this.shared?.shared(SHARED_ACCOUNTS_VERSION) ?? Number.NaN;
   }
 
   /**

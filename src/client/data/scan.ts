@@ -5,7 +5,7 @@ import { asEngineError, EngineError } from "../../errors.ts";
 import { failure } from "../caller-stack.ts";
 import { copyOf } from "../calls/calls.ts";
 import type { KeyMeta, Revision, Scan } from "../kv.ts";
-import type { RangeReply } from "../calls/calls.ts";
+import type { RangeReply } from "../calls/call-sender.ts";
 
 export interface ScanSource<T> {
   /**

@@ -8,9 +8,9 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
 import { failure } from "../caller-stack.ts";
 import { checkOptions } from "../checks.ts";
-import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
-import type { WriteWaiter } from "../calls/calls.ts";
+import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { CallOptions, KeyMeta } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
@@ -24,9 +24,9 @@ interface AnyTxnResult {
 
 /** Each engine has one. */
 export class LocalTransactions {
-  readonly #context: EngineContext;
+  readonly #context: SenderContext;
 
-  constructor(context: EngineContext) {
+  constructor(context: SenderContext) {
     this.#context = context;
   }
 

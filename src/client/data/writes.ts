@@ -7,9 +7,9 @@ import { invalidArgument, type EngineError } from "../../errors.ts";
 import { failure } from "../caller-stack.ts";
 import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
 import { leaseIdOf, namingKey, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
-import type { WriteWaiter } from "../calls/calls.ts";
+import type { WriteWaiter } from "../calls/call-sender.ts";
 import type { DeleteOptions, DeleteResult, IncrementOptions, Key, PutOptions, PutResult, Target, Value } from "../kv.ts";
 import { createKeyValue } from "../decoded-kv.ts";
 
@@ -22,9 +22,9 @@ const NOTHING = new Uint8Array(0);
 
 /** Each engine has one. */
 export class LocalWrites {
-  readonly #context: EngineContext;
+  readonly #context: SenderContext;
 
-  constructor(context: EngineContext) {
+  constructor(context: SenderContext) {
     this.#context = context;
   }
 

@@ -1,21 +1,18 @@
 /**
- * The leases of the embedded engine: calls on all leases, and those that this application holds.
- * The node renews the leases that are kept alive. The application's thread shows that it still
- * runs, and watches the deadlines.
+ * The calls on leases. held-leases.ts has the leases that this application holds.
  */
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
-import type { Timer } from "../../host/clock.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
-import { AppPulse } from "../../node/data/application-pulse.ts";
 import { HeldSlot, momentOf, type Moment } from "../../node/data/lease-deadline.ts";
 import { checkFlag, checkNumber, checkOptions } from "../checks.ts";
 import { leaseIdOf } from "../calls/arguments.ts";
-import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import type { CallOptions, LeaseId } from "../kv.ts";
 import type { Lease, LeaseInfo, LeaseOptions, Leases } from "../lease.ts";
-import { LocalLease } from "./kept-lease.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { HeldLeases } from "./held-leases.ts";
 
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "appLagMsMax"]);
@@ -24,24 +21,19 @@ const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id"
 export const KEPT_LEASES_MAX = 100_000;
 const APP_LAG_MS_MAX = 30_000;
 const APP_LAG_MS_MIN = 10;
-/**
- * How often the application's thread shows that it runs. It is more often if a holder allows only
- * a short lag: four times within it.
- */
-const PULSE_MS_MAX = 1_000;
 /** A random id is practically never taken already. So a few attempts are enough. */
 const DRAWS_MAX = 4;
 
-/** Each engine has one. */
+/** Each engine has one, and so has each client of a user. */
 export class LocalLeases implements Leases {
-  readonly #context: EngineContext;
+  readonly #context: SenderContext;
   readonly #random: Random;
-  readonly #pulse = new AppPulse();
-  readonly #kept = new Map<number, LocalLease>();
-  #pulseTimer: Timer | undefined;
-  #pulseMs = PULSE_MS_MAX;
+  readonly #held: HeldLeases;
+  readonly #caller: Caller | undefined;
 
-  constructor(context: EngineContext, random: Random) {
+  constructor(context: SenderContext, random: Random, held: HeldLeases, caller?: Caller) {
+    this.#held = held;
+    this.#caller = caller;
     this.#context = context;
     this.#random = random;
   }
@@ -60,7 +52,7 @@ export class LocalLeases implements Leases {
         "ttlMs",
         `a lease that is kept alive has at least ${settings.keptTtlMsMin} (three times heartbeatMs), not ${ttlMs}`,
       );
-    if (keepAlive && this.#kept.size >= KEPT_LEASES_MAX) {
+    if (keepAlive && this.#held.count >= KEPT_LEASES_MAX) {
       throw new EngineError("OVERLOADED", `this engine keeps ${KEPT_LEASES_MAX} leases already`, {
         limit: "keptLeases",
         max: KEPT_LEASES_MAX,
@@ -82,11 +74,22 @@ export class LocalLeases implements Leases {
         await this.#renew(granted.id, Math.max(1, until - clock.now()), signal);
         slot.raise(sent, ttlMs);
       }
-      const lease = this.#hold({ id: granted.id, ttlMs, slot, sent, keepAlive, appLagMsMax });
+      const { id } = granted;
+      const lease = this.#held.hold({
+        id,
+        ttlMs,
+        slot,
+        sent,
+        keepAlive,
+        appLagMsMax,
+        caller: this.#caller,
+        renew: (more) => this.renewSent(id, more),
+        revoke: (more) => this.revoke(id, more),
+      });
       // The node must hear of the lease before the caller can block this thread. The await lets all
       // leases that were granted together leave in one message.
       await Promise.resolve();
-      if (keepAlive) this.#context.calls.flush();
+      if (keepAlive) this.#held.flush();
       return lease;
     } catch (error) {
       throw namingLimit(error, timeoutMs);
@@ -111,82 +114,6 @@ export class LocalLeases implements Leases {
         if (chosen !== undefined || draw === DRAWS_MAX || !EngineError.is(error, "ALREADY_EXISTS")) throw error;
       }
     }
-  }
-
-  #hold(lease: {
-    readonly id: LeaseId;
-    readonly ttlMs: number;
-    readonly slot: HeldSlot;
-    readonly sent: Moment;
-    readonly keepAlive: boolean;
-    readonly appLagMsMax: number;
-  }): Lease {
-    const { id, ttlMs, slot, sent, keepAlive, appLagMsMax } = lease;
-    const { calls, clock } = this.#context;
-    const keep = keepAlive && !this.#context.ended ? calls.newId() : undefined;
-    const held = new LocalLease({
-      id,
-      ttlMs,
-      slot,
-      clock,
-      renew: (options) => this.renewSent(id, options),
-      revoke: (options) => this.revoke(id, options),
-      letGo: () => {
-        if (keep === undefined || !this.#kept.delete(keep)) return;
-        calls.tell({ kind: "cancel", call: keep });
-        if (this.#kept.size === 0) this.#stopPulse();
-      },
-    });
-    if (keep === undefined) return held;
-    this.#kept.set(keep, held);
-    this.#pulse.stamp(clock.now());
-    this.#pulseMs = Math.min(this.#pulseMs, appLagMsMax / 4);
-    this.#startPulse();
-    const { buffer } = this.#pulse;
-    calls.tell({ kind: "keep", call: keep, lease: id, ttlMs, sentAt: sent.now, appLagMsMax, slot: slot.buffer, pulse: buffer });
-    return held;
-  }
-
-  /** A message is being sent, which shows that this thread runs. */
-  onPost(): void {
-    if (this.#kept.size > 0) this.#pulse.stamp(this.#context.clock.now());
-  }
-
-  onLost(keep: number): void {
-    const held = this.#kept.get(keep);
-    this.#kept.delete(keep);
-    if (this.#kept.size === 0) this.#stopPulse();
-    held?.onLost();
-  }
-
-  /** The engine is closed. Nothing renews its leases any more, and its calls no longer work. */
-  end(): void {
-    this.#stopPulse();
-    const kept = [...this.#kept.values()];
-    this.#kept.clear();
-    for (const held of kept) held.onEngineClosed();
-  }
-
-  #startPulse(): void {
-    this.#pulseTimer ??= this.#setPulse();
-  }
-
-  #setPulse(): Timer {
-    const timer = this.#context.clock.setTimer(this.#pulseMs, () => {
-      this.#pulse.stamp(this.#context.clock.now());
-      // While the machine is suspended, only the wall clock goes on, and timers do not fire for
-      // it. So short leases are checked here.
-      for (const held of this.#kept.values()) held.checkIfShort(2 * PULSE_MS_MAX);
-      this.#pulseTimer = this.#kept.size > 0 ? this.#setPulse() : undefined;
-    });
-    timer.unref?.();
-    return timer;
-  }
-
-  #stopPulse(): void {
-    this.#pulseTimer?.cancel();
-    this.#pulseTimer = undefined;
-    this.#pulseMs = PULSE_MS_MAX;
   }
 
   async list(options: CallOptions = {}): Promise<readonly LeaseId[]> {

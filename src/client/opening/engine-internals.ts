@@ -11,6 +11,8 @@ import type { EngineStatus } from "../cluster/state-and-members.ts";
 import type { LocalReads } from "../data/reads.ts";
 import type { Scope } from "../recipes/scope.ts";
 import type { LocalWatches } from "../watches/watches.ts";
+import type { Gate } from "../auth/gate.ts";
+import type { HeldLeases } from "../leases/held-leases.ts";
 
 export { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../../core/time-histogram.ts";
 
@@ -20,6 +22,9 @@ export interface EngineInternals {
   readonly status: EngineStatus;
   readonly reads: LocalReads;
   readonly watches: LocalWatches;
+  readonly heldLeases: HeldLeases;
+  /** It judges the calls of users in this thread. */
+  readonly gate: Gate;
   /** Its locks, jobs and the like. */
   readonly scope: Scope;
   /** The addresses at which front ends serve clients of this member. */

@@ -50,10 +50,16 @@ import { engineMetrics } from "../metrics/engine-metrics.ts";
 import { NodeClient } from "./node-client.ts";
 import { EngineEnd, openFront, type Opened } from "./lifecycle.ts";
 import { LocalWrites } from "../data/writes.ts";
-import type { Recipes } from "../client.ts";
+import type { Client, Recipes } from "../client.ts";
 import { addRecipes } from "../recipes/recipes.ts";
 import type { Scope } from "../recipes/scope.ts";
 import type { Op, Txn, TxnResult } from "../transaction.ts";
+import { createCaller } from "../../core/kv/accounts/caller.ts";
+import type { Auth } from "../auth.ts";
+import { AuthCalls, checkAccountName } from "../auth/auth-calls.ts";
+import { Gate } from "../auth/gate.ts";
+import { HeldLeases } from "../leases/held-leases.ts";
+import { createUserClient } from "./user-client.ts";
 
 /** Waits until the node is open. Rejects as Engine.open does. */
 export function openLocalEngine(
@@ -72,6 +78,9 @@ export interface LocalEngine extends Recipes {}
 export class LocalEngine extends NodeClient implements Engine {
   readonly maintenance: Maintenance;
   readonly cluster: Cluster;
+  readonly auth: Auth;
+  readonly #gate: Gate;
+  readonly #heldLeases: HeldLeases;
   readonly #context: EngineContext;
   readonly #status: EngineStatus;
   readonly #reads: LocalReads;
@@ -90,7 +99,7 @@ export class LocalEngine extends NodeClient implements Engine {
       requestBytesMax: settings.requestBytesMax,
       firstCall: opened.firstCall === undefined ? undefined : opened.firstCall + 1,
       post: (messages) => {
-        this.#leases.onPost();
+        this.#heldLeases.onPost();
         postOrFail(port, messages, (failure) => this.receive(failure));
       },
     });
@@ -112,13 +121,16 @@ export class LocalEngine extends NodeClient implements Engine {
       revision: () => port.revision?.() ?? this.#reads.revision(),
       warn: (message, fields) => status.log("warn", message, fields),
     });
-    this.#leases = new LocalLeases(context, random);
+    this.#heldLeases = new HeldLeases(context);
+    this.#leases = new LocalLeases(context, random, this.#heldLeases);
+    this.auth = new AuthCalls(context);
+    this.#gate = new Gate(context);
     this.#scope = addRecipes(this, { clock, random, timeoutMs: settings.timeoutMs, closeTimeoutMs: settings.closeTimeoutMs });
     this.#end = new EngineEnd({
       port,
       context,
       status,
-      beginClosing: () => this.#leases.end(),
+      beginClosing: () => this.#heldLeases.end(),
       endStreams: (reason) => {
         this.#watches.end(reason);
         // The node can also end without a call of close().
@@ -130,6 +142,8 @@ export class LocalEngine extends NodeClient implements Engine {
       status,
       reads: this.#reads,
       watches: this.#watches,
+      heldLeases: this.#heldLeases,
+      gate: this.#gate,
       scope: this.#scope,
       addresses: new ClientAddresses(calls),
       certificates: this.#end.certificates,
@@ -138,6 +152,8 @@ export class LocalEngine extends NodeClient implements Engine {
   }
 
   receive(message: FromNode): void {
+    if (message.kind === "accountsNews") this.#gate.onNews(message.call, message.news);
+    else this.#gate.settle();
     switch (message.kind) {
       case "status": {
         this.#context.calls.featureLevel = message.status.members.featureLevel;
@@ -160,7 +176,7 @@ export class LocalEngine extends NodeClient implements Engine {
         this.#watches.onWatched(message);
         return;
       case "lost":
-        this.#leases.onLost(message.call);
+        this.#heldLeases.onLost(message.call);
         return;
       case "log":
         this.#status.log(message.level, message.message, message.fields);
@@ -248,6 +264,10 @@ export class LocalEngine extends NodeClient implements Engine {
 
   watchMembers(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterable<Members> {
     return this.#status.members.follow(followSignal(options));
+  }
+
+  as(user: string): Client {
+    return createUserClient(this, createCaller({ user: checkAccountName(user, "user"), isAlwaysJudged: true }));
   }
 
   metrics(): Promise<string> {

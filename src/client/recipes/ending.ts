@@ -7,6 +7,7 @@ import type { Clock } from "../../host/clock.ts";
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
 import { failure } from "../caller-stack.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
+import type { Lease } from "../lease.ts";
 
 /** Takes back what was set up. */
 export type Undo = () => void;
@@ -115,6 +116,17 @@ export class Ending {
     } finally {
       undo();
     }
+  }
+
+  /**
+   * Abandons the lease at the end, and returns it. A closed engine does not revoke its leases either,
+   * because a job may still be running under one.
+   */
+  abandons(lease: Lease): Lease {
+    const undo = this.onEnd(() => lease.abandon());
+    if (lease.signal.aborted) undo();
+    else lease.signal.addEventListener("abort", undo);
+    return lease;
   }
 }
 

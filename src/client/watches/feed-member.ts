@@ -4,12 +4,14 @@
  * whose reader was too slow, reads alone until it has caught up with the others.
  */
 import { withShortBounds } from "../../core/kv/limits.ts";
-import type { EngineError } from "../../errors.ts";
+import { asEngineError, type EngineError } from "../../errors.ts";
 import type { Watched } from "../../node/context/boundary.ts";
 import { copyOf } from "../calls/calls.ts";
 import type { WatchFeed } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { LocalWatches, WatchOrder } from "./watches.ts";
+import type { Need } from "../../core/kv/accounts/judge.ts";
+import { WaitingReader, type WatchRights } from "./judged-watch.ts";
 
 /** Gets what a watch is sent. */
 export interface WatchReader {
@@ -41,7 +43,10 @@ export interface WatchReader {
 export const READ_ALONE = -1;
 
 export class FeedMember {
-  readonly reader: WatchReader;
+  /** Another reader stands in while the rights of the watch are not known. */
+  reader: WatchReader;
+  readonly #rights: WatchRights | undefined;
+  #releaseRights: (() => void) | undefined;
   readonly #watches: LocalWatches;
   #order: WatchOrder;
   #isOpen = false;
@@ -74,7 +79,9 @@ export class FeedMember {
   /** The reader needs more than the log had when it ended at this place. */
   waitsAt = -1;
 
-  constructor(watches: LocalWatches, order: WatchOrder, reader: WatchReader) {
+  /** Without `rights`, the watch is the application's. */
+  constructor(watches: LocalWatches, order: WatchOrder, reader: WatchReader, rights?: WatchRights) {
+    this.#rights = rights;
     this.#watches = watches;
     this.#order = { ...order, interval: withShortBounds(order.interval) };
     this.reader = reader;
@@ -94,6 +101,7 @@ export class FeedMember {
       return;
     }
     this.#isOpen = true;
+    if (this.#rights !== undefined) this.#judge(this.#rights);
     const { fromRevision, initial } = this.#order;
     // In the past, readers that take one message after another would only lose each other's pace.
     const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
@@ -107,8 +115,38 @@ export class FeedMember {
     feed.join(this, this.#watches.revision());
   }
 
+  #judge(rights: WatchRights): void {
+    const { reader } = this;
+    const needs: readonly Need[] = [{ kind: "read", where: this.#order.interval }];
+    let isWanted = true;
+    const deny = (error: unknown): void => {
+      if (!isWanted) return;
+      // What the reader has not taken is dropped.
+      this.close();
+      reader.onEnd(asEngineError(error));
+    };
+    if (rights.allows(needs)) {
+      this.#releaseRights = rights.hold(needs, deny);
+      return;
+    }
+    const waiting = new WaitingReader(reader);
+    this.reader = waiting;
+    this.#releaseRights = () => (isWanted = false);
+    const onAdmitted = (): void => {
+      if (!isWanted) return;
+      // The accounts may have changed since the watch was admitted.
+      if (!rights.allows(needs)) return void rights.admit(needs).then(onAdmitted).catch(deny);
+      this.#releaseRights = rights.hold(needs, deny);
+      this.reader = reader;
+      waiting.replay(reader);
+      this.wake();
+    };
+    rights.admit(needs).then(onAdmitted).catch(deny);
+  }
+
   close(): void {
     if (!this.#isOpen) return;
+    this.#releaseRights?.();
     this.#isOpen = false;
     this.#watches.release();
     this.feed?.leave(this);

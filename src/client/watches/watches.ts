@@ -19,6 +19,7 @@ import { WatchFeed } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import { FeedMember } from "./feed-member.ts";
 import { LocalWatch } from "./local-watch.ts";
+import type { WatchRights } from "./judged-watch.ts";
 
 const KNOWN_WATCH: ReadonlySet<string> = new Set(["fromRevision", "initial", "prevKv", "only", "onGap", "progressMs", "signal"]);
 /**
@@ -96,7 +97,8 @@ export class LocalWatches {
     context.calls.onFlush = () => this.#payment();
   }
 
-  watch(target: Target, options: WatchOptions = {}): Watch {
+  /** Without `rights`, the watch is the application's. */
+  watch(target: Target, options: WatchOptions = {}, rights?: WatchRights): Watch {
     checkOptions(options, KNOWN_WATCH, "options");
     const { fromRevision, initial = false, prevKv = false, only, onGap = "throw", progressMs = 10_000, signal } = options;
     checkNumber(fromRevision, "fromRevision", { min: 1 });
@@ -111,7 +113,7 @@ export class LocalWatches {
     const interval = toTargetInterval(target);
     const watch = new LocalWatch(signal);
     if (signal?.aborted !== true)
-      watch.open(new FeedMember(this, { interval, fromRevision, initial, prevKv, only, onGap, progressMs }, watch));
+      watch.open(new FeedMember(this, { interval, fromRevision, initial, prevKv, only, onGap, progressMs }, watch, rights));
     return watch;
   }
 

@@ -144,3 +144,16 @@ export const EXPIRED_KEYS_MAX = 1_000;
 
 /** The largest number of ids in one renewal. A node that keeps more leases alive sends several. */
 export const RENEWED_LEASES_MAX = 65_536;
+
+/** The length of the name of a user or a role, in UTF-16 units. */
+export const NAME_LENGTH_MAX = 256;
+export const USERS_MAX = 65_536;
+export const ROLES_MAX = 65_536;
+/** The roles of one user, and the permissions of one role. */
+export const USER_ROLES_MAX = 256;
+export const ROLE_GRANTS_MAX = 4_096;
+/**
+ * All users and roles together, as JSON. 10,000 users with ten roles each and 1,000 roles with 100
+ * ranges each take about 7 MB.
+ */
+export const ACCOUNTS_BYTES_MAX = 16_777_216;

@@ -52,6 +52,22 @@ export const REFUSALS = [
   "txnKeys",
   "notCounter",
   "counterRange",
+  "noUser",
+  "badToken",
+  "readDenied",
+  "writeDenied",
+  "adminDenied",
+  "authDisabled",
+  "userNotFound",
+  "userExists",
+  "roleNotFound",
+  "roleExists",
+  "roleNotGranted",
+  "permissionNotFound",
+  "rootMissing",
+  "rootRoleMissing",
+  "rootNeeded",
+  "accountsFull",
 ] as const;
 
 export type RefusalCode = (typeof REFUSALS)[number];

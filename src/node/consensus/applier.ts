@@ -3,7 +3,8 @@
  * many turns, and Raft goes on meanwhile. Entries that are no longer in memory are read from the
  * disk.
  */
-import { BATCH_HEADER_BYTES, BATCH_VERSION, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_VERSION, callersOf, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
+import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
@@ -42,14 +43,15 @@ export interface ApplierOptions {
 }
 
 /** What an entry asks of the state machine. `header` is undefined if the entry has no commands. */
-export interface EntryCommands extends Pick<StateEntry, "commands" | "count" | "session" | "featureLevel"> {
+export interface EntryCommands extends Pick<StateEntry, "commands" | "count" | "session" | "callers" | "featureLevel"> {
   readonly header: BatchHeader | undefined;
 }
 
 /** Throws INCOMPATIBLE if a later version has written the commands. */
 export function readCommands(entry: Entry): EntryCommands {
   const { featureLevel } = entry;
-  if (entry.kind !== "command") return { header: undefined, commands: undefined, count: 0, session: undefined, featureLevel };
+  if (entry.kind !== "command")
+    return { header: undefined, commands: undefined, count: 0, session: undefined, callers: undefined, featureLevel };
   const payload = entryPayload(entry);
   const header = readBatchHeader(payload);
   if (header === undefined) {
@@ -69,6 +71,7 @@ export function readCommands(entry: Entry): EntryCommands {
     commands: payload.subarray(BATCH_HEADER_BYTES),
     count: header.commands,
     session: header.session,
+    callers: featureLevel >= ACCOUNTS_LEVEL ? callersOf(payload) : undefined,
     featureLevel,
   };
 }

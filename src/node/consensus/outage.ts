@@ -27,7 +27,8 @@ export class Outage {
 /** Returns the longest outage during which the call is still taken. */
 function patienceMs(call: ToNode): number {
   const { kind } = call;
-  if (kind === "write" || kind === "members" || kind === "moveLeader" || kind === "changeMember") return call.timeoutMs;
+  if (kind === "write" || kind === "members" || kind === "accounts" || kind === "moveLeader" || kind === "changeMember")
+    return call.timeoutMs;
   if (!("consistency" in call)) return Number.POSITIVE_INFINITY;
   if (call.consistency !== "eventual") return call.timeoutMs;
   // An eventual read needs a majority only if this node's data may be too old for it.

@@ -7,6 +7,8 @@
 import type { MessagePort } from "node:worker_threads";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
+import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
@@ -190,7 +192,15 @@ export type ToNode =
       readonly appLagMsMax: number;
       readonly slot: SharedArrayBuffer;
       readonly pulse: SharedArrayBuffer;
+      /** The renewals are judged as this caller's. Without it, they are the application's. */
+      readonly caller?: Caller | undefined;
     }
+  /** Asks for a copy of the accounts, and then for each change, until the call is cancelled. */
+  | { readonly kind: "followAccounts"; readonly call: CallId }
+  /** Asks whether auth is on, and for a list without passwords. It is a linearizable read. */
+  | { readonly kind: "accounts"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
+  /** Asks who has written these revisions, as far as this node has applied them. */
+  | { readonly kind: "authors"; readonly call: CallId; readonly revisions: readonly number[]; readonly timeoutMs: number }
   /** Asks how this node stands. */
   | { readonly kind: "inspect"; readonly call: CallId; readonly timeoutMs: number }
   /**
@@ -213,6 +223,21 @@ export type ToNode =
    * thread's attachment.
    */
   | { readonly kind: "close"; readonly timeoutMs: number };
+
+/**
+ * A node that has just been opened applies its log again, and passes through earlier accounts on the
+ * way. Until it has caught up, nobody may conclude from them that auth is off. "all": auth was on
+ * when this member last knew. "data": the member is new, and knows nothing yet.
+ */
+export type AccountsDoubt = "all" | "data" | "none";
+
+/** What a thread hears that follows the accounts. */
+export type AccountsNews =
+  /** `texts` are those of Accounts.copy(). They replace all that the thread had. */
+  | { readonly kind: "copy"; readonly texts: readonly string[]; readonly doubt: AccountsDoubt }
+  /** `ageMs` says how long ago the change was proposed. */
+  | { readonly kind: "change"; readonly change: AccountChange; readonly caller: Caller | undefined; readonly ageMs: number }
+  | { readonly kind: "caughtUp" };
 
 export interface MembersState {
   readonly members: readonly (MemberRecord & { readonly role: "voter" | "learner" })[];
@@ -366,6 +391,17 @@ export type FromNode =
       readonly revision: number;
     }
   | { readonly kind: "members"; readonly call: CallId; readonly members: MembersState }
+  | { readonly kind: "accountsNews"; readonly call: CallId; readonly news: AccountsNews }
+  | {
+      readonly kind: "accounts";
+      readonly call: CallId;
+      readonly isEnabled: boolean;
+      readonly revision: number;
+      /** The listed users, as `{ user, roles }`, or roles, as `{ role, grants }`. Each is JSON. */
+      readonly texts: readonly string[];
+    }
+  /** The name is empty where the author is no user, or is forgotten. */
+  | { readonly kind: "authors"; readonly call: CallId; readonly authors: readonly string[] }
   /** Another member leads, as "moveLeader" has asked. */
   | { readonly kind: "moved"; readonly call: CallId }
   /** The members are as "changeMember" has asked. */
@@ -436,6 +472,8 @@ export const SHARED_APPLIED_INDEX = 2;
 export const SHARED_WALL_OFFSET = 3;
 /** 1 while eventual reads may be served from shared memory. */
 export const SHARED_OPEN = 4;
+/** The version of the node's accounts. It rises before any later revision can be read. */
+export const SHARED_ACCOUNTS_VERSION = 5;
 
 /** The caller's end of a boundary. Messages arrive in order, several at a time. */
 export interface NodePort {

@@ -90,6 +90,8 @@ export interface Identity {
   readonly removedFrom?: readonly string[] | undefined;
   /** A majority has other data than this member, which serves nothing until it is repaired. */
   readonly hasWrongData?: true | undefined;
+  /** Auth was on when this member last knew. After a restart it serves nobody until it has caught up. */
+  readonly hasAuth?: true | undefined;
   /** The backup that the cluster begins with. Undefined for a cluster that begins empty. */
   readonly restored?: RestoredBackup | undefined;
 }

@@ -10,7 +10,7 @@ import type { SpaceRefusal } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import type { FromNode, ToNode } from "./boundary.ts";
+import type { AccountsDoubt, FromNode, ToNode } from "./boundary.ts";
 import type { CallHandlers, CallKind } from "./call-table.ts";
 import type { PendingCalls } from "./node-part.ts";
 
@@ -28,6 +28,8 @@ export interface StateEntry {
   readonly featureLevel: number;
   /** The numbers that the commands have in a client's session, if the state knows sessions. */
   readonly session: BatchSession | undefined;
+  /** Who has called for the commands (core/kv/accounts/caller.ts). */
+  readonly callers?: Uint8Array | undefined;
 }
 
 /** A batch that the state itself wants proposed. Its header is not written yet. */
@@ -77,6 +79,10 @@ export interface StateHost {
   leaseClock(): number;
   /** Returns the feature level of the cluster, as the log of this member has it. */
   featureLevel(): number;
+  /** Returns what this member could not know of the accounts when it was opened. */
+  accountsDoubt(): AccountsDoubt;
+  /** Remembers on disk whether auth is on. */
+  noteAuth(isEnabled: boolean): void;
 }
 
 export type ReadCall = Pick<

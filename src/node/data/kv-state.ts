@@ -44,6 +44,7 @@ import type {
 } from "../context/replicated-state.ts";
 import { BoundWarning } from "../../host/bound-warning.ts";
 import { NodeWatches } from "./watches.ts";
+import { AccountFollowers } from "./account-followers.ts";
 
 const MAINTAIN_RECORDS = 1_000;
 /**
@@ -80,6 +81,7 @@ export class KvState implements ReplicatedState {
   readonly #ranges: Ranges;
   readonly #leases: LeaseReads;
   readonly #keeper: Keeper;
+  readonly #accounts: AccountFollowers;
   readonly #maintenance: MaintenanceCalls;
   readonly #held: HeldHistory;
   readonly #history: HistoryKeeper;
@@ -115,6 +117,7 @@ export class KvState implements ReplicatedState {
       answerBytesMax,
     });
     this.#keeper = new Keeper({ clock, write: (write) => host.write(write), post });
+    this.#accounts = new AccountFollowers(host, machine);
     this.#maintenance = new MaintenanceCalls({
       machine: machine.kv,
       now: () => clock.now(),
@@ -143,6 +146,13 @@ export class KvState implements ReplicatedState {
       taken: ({ reader, bytes }) => this.#ranges.taken(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,
+      followAccounts: ({ call }) => this.#accounts.follow(call),
+      accounts: (call, now) => {
+        const read = { ...call, consistency: "linearizable", minRevision: 0 } as const;
+        if (!isRefused(call)) this.#host.read(read, now, () => this.#accounts.list(call));
+      },
+      authors: ({ call, revisions }) =>
+        this.#host.post({ kind: "authors", call, authors: revisions.map((revision) => this.kv.authorOf(revision)) }),
       hash: (call, now) => this.#maintenance.onHash(call, now),
       backup: (call, now) => {
         if (!isRefused(call)) this.#maintenance.onBackup(call, now);
@@ -264,6 +274,7 @@ export class KvState implements ReplicatedState {
     this.#maintenance.replace(machine.kv);
     this.#watching.replace(machine.kv);
     this.#history.reset(machine.kv);
+    this.#accounts.replace(machine);
     this.#host.post({ kind: "shared", shared: machine.table.share() });
     this.#shareGrowth();
   }
@@ -336,6 +347,7 @@ export class KvState implements ReplicatedState {
 
   onCaughtUp(now: number): boolean {
     this.#caughtUp = true;
+    this.#accounts.onCaughtUp();
     const early = this.#earlyWatches;
     this.#earlyWatches = [];
     this.#earlyBytes = 0;
@@ -373,6 +385,7 @@ export class KvState implements ReplicatedState {
     }
     this.#watching.remove(call);
     this.#keeper.release(call);
+    this.#accounts.cancel(call);
     this.#ranges.cancel(call);
     this.#leases.cancel(call);
     this.#maintenance.cancel(call);

@@ -19,6 +19,7 @@ import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
 import { HeldSlot, momentOf, type Moment } from "./lease-deadline.ts";
 import type { OwnWrite } from "../context/replicated-state.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /** A lease is renewed when this part of its time to live has passed since its last renewal left. */
 const RENEW_AT = 1 / 3;
@@ -47,6 +48,7 @@ class Kept {
   readonly appLagMsMax: number;
   readonly slot: HeldSlot;
   readonly pulse: AppPulse;
+  readonly caller: Caller | undefined;
   dueAt = 0;
   isUnderWay = false;
   /**
@@ -59,7 +61,8 @@ class Kept {
    */
   readonly join: KeptPlace;
 
-  constructor({ call, lease, ttlMs, appLagMsMax, slot, pulse }: KeepCall) {
+  constructor({ call, lease, ttlMs, appLagMsMax, slot, pulse, caller }: KeepCall) {
+    this.caller = caller;
     this.call = call;
     this.lease = lease;
     this.ttlMs = ttlMs;
@@ -234,9 +237,19 @@ export class Keeper {
       renewed.push(kept);
       if (renewed.length === RENEWED_LEASES_MAX) break;
     }
-    if (renewed.length === 0) return;
+    // One command has one caller. Most often all leases are the application's.
+    const byCaller = new Map<string | undefined, Kept[]>();
+    for (const kept of renewed) {
+      if (byCaller.get(kept.caller?.text)?.push(kept) === undefined) byCaller.set(kept.caller?.text, [kept]);
+    }
+    for (const ofCaller of byCaller.values()) this.#send(ofCaller, sent, timeoutMs);
+  }
+
+  #send(renewed: readonly Kept[], sent: Moment, timeoutMs: number): void {
     const batch = new CommandBatch();
     batch.renewLeases(renewed.map(({ lease }) => lease));
+    const { caller } = renewed[0]!;
+    if (caller !== undefined) batch.calledBy(caller);
     this.#options.write({
       record: batch.finish(),
       commands: 1,
@@ -249,7 +262,9 @@ export class Keeper {
 
   #onRenewed(renewed: readonly Kept[], sent: Moment, results: Uint8Array): void {
     const reader = new ResultReader(results);
-    if (!reader.next() || reader.refusal !== undefined) return this.#onFailed(renewed);
+    if (!reader.next()) return this.#onFailed(renewed);
+    // A lease that its holder may not renew any more is lost, as one that has ended.
+    if (reader.refusal !== undefined && reader.refusal.code !== "writeDenied") return this.#onFailed(renewed);
     for (const [place, kept] of renewed.entries()) {
       if (this.#kept.get(kept.call) !== kept) continue;
       const ttlMs = reader.renewedTtlMs(place);

@@ -36,7 +36,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
   }
   const { memberId, name, clusterId, incarnation, bootstrap, phase, ...more } = value;
   const founding = value.founding === undefined ? undefined : withFeatureLevel(value.founding);
-  const { state, joinedIndex, advertised, hasWrongData, removedFrom, restored } = more;
+  const { state, joinedIndex, advertised, hasWrongData, hasAuth, removedFrom, restored } = more;
   const found = founding?.configuration.featureLevel ?? 1;
   if (found > FEATURE_LEVEL) throw newerFeatureLevel("the data directory", { found });
   const identity = { memberId, name, clusterId, incarnation, bootstrap, phase, founding };
@@ -45,6 +45,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
     ...(state === undefined ? {} : { state }),
     ...(joinedIndex === undefined ? {} : { joinedIndex }),
     ...(hasWrongData === undefined ? {} : { hasWrongData }),
+    ...(hasAuth === undefined ? {} : { hasAuth }),
     ...(removedFrom === undefined ? {} : { removedFrom }),
     ...(advertised === undefined ? {} : { advertised }),
     ...(restored === undefined ? {} : { restored }),

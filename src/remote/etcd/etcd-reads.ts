@@ -1,6 +1,6 @@
 /** Reads keys, ranges and leases from etcd, and packs the answers. */
 import type { ProtoMessage } from "../../api/schema/messages.ts";
-import type { Freshness } from "../../client/calls/calls.ts";
+import type { Freshness } from "../../client/calls/call-sender.ts";
 import { ByteWriter, compareBytes } from "../../core/bytes.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { TXN_OPS_MAX, type TxnCommand } from "../../core/kv/commands/txn-command.ts";

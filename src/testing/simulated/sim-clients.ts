@@ -15,6 +15,7 @@ import { noEndpoint, type Dial } from "../../remote/routing/link.ts";
 import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
+import { ANONYMOUS } from "../../core/kv/accounts/caller.ts";
 
 /** Lost bytes are sent again after this time, as TCP does it. */
 const RESEND_MS = 200;
@@ -84,6 +85,7 @@ export class SimClients {
     const hangUp = (): void => toClient(onEnd);
     const served = new ServedStream({
       engine: internalsOf(node.engine!)!,
+      caller: ANONYMOUS,
       room: new AnswerRoom(CALLS_BYTES_MAX),
       messageBytesMax: MESSAGE_BYTES_MAX,
       end: hangUp,

@@ -32,6 +32,7 @@ import { closedError } from "../failures.ts";
 import type { Scope } from "../scope.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { KeyPrefix } from "./key-prefix.ts";
+import type { Auth } from "../../auth.ts";
 
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface Namespace extends Recipes {}
@@ -65,10 +66,28 @@ const NO_MAINTENANCE: Maintenance = {
   backup: () => ({ [Symbol.asyncIterator]: () => ({ next: refuse }) }),
 };
 
+const NO_AUTH: Auth = {
+  enable: refuse,
+  disable: refuse,
+  status: refuse,
+  addUser: refuse,
+  changePassword: refuse,
+  deleteUser: refuse,
+  users: refuse,
+  grantRole: refuse,
+  revokeRole: refuse,
+  addRole: refuse,
+  deleteRole: refuse,
+  roles: refuse,
+  grantPermission: refuse,
+  revokePermission: refuse,
+};
+
 /** The interface Client describes the methods. */
 export class Namespace implements Client {
   readonly cluster: Cluster = NO_CLUSTER;
   readonly maintenance: Maintenance = NO_MAINTENANCE;
+  readonly auth: Auth = NO_AUTH;
   readonly leases: Leases;
   readonly #parentClient: Client;
   readonly #prefix: KeyPrefix;
@@ -148,12 +167,7 @@ export class Namespace implements Client {
   }
 
   async lease(options: LeaseOptions): Promise<Lease> {
-    const lease = await this.#parent.lease(options);
-    // A closed engine does not revoke its leases either. A job may still be running under one.
-    const undo = this.#ending.onEnd(() => lease.abandon());
-    if (lease.signal.aborted) undo();
-    else lease.signal.addEventListener("abort", undo);
-    return lease;
+    return this.#ending.abandons(await this.#parent.lease(options));
   }
 
   async members(options?: CallOptions): Promise<Members> {

@@ -17,7 +17,9 @@
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
 import { featureLevelOf } from "../../levels.ts";
 import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
-import { BATCH_PREFIX_BYTES } from "../../batch.ts";
+import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
+import { packAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import { CallerRuns, type Caller } from "../accounts/caller.ts";
 import { copyBytes, type KeyInterval } from "../../bytes.ts";
 import { isBare, isRenewal, packLeaseIds } from "./lease-commands.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
@@ -52,6 +54,8 @@ export const OP_SESSION_CLOSE = 14;
  * lease is used only if the command creates the key. It needs feature level 2.
  */
 export const OP_INCREMENT = 15;
+/** The `value` is a change of users or roles (accounts/account-change.ts). It needs feature level 2. */
+export const OP_ACCOUNTS = 16;
 
 export const FLAG_PREV_KV = 1;
 /**
@@ -103,6 +107,7 @@ function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode
   if (op === OP_SESSION_OPEN || op === OP_SESSION_CLOSE) return checkSessionCommand(shape);
   if (op === OP_TXN || op === OP_COMPACT || op === OP_HISTORY_LIMITS || op === OP_NO_SPACE || op === OP_FREE_HISTORY)
     return checkValueCommand(shape);
+  if (op === OP_ACCOUNTS) return checkValueCommand(shape);
   const known = op === OP_INCREMENT ? FLAG_TTL | FLAG_COMMAND_LEASE : KNOWN_FLAGS[op];
   if (known === undefined || op === 0 || (flags & ~known) !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
@@ -134,7 +139,7 @@ function checkValueCommand(shape: Readonly<Shape>): RefusalCode | undefined {
   if (flags !== 0) return "unsupported";
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (keyBytes > 0 || expectedBytes > 0) return "malformed";
-  if (op === OP_TXN) return undefined;
+  if (op === OP_TXN || op === OP_ACCOUNTS) return undefined;
   return valueBytes === (op === OP_COMPACT || op === OP_FREE_HISTORY ? 8 : op === OP_NO_SPACE ? NO_SPACE_BYTES : 16)
     ? undefined
     : "malformed";
@@ -193,6 +198,7 @@ export class CommandBatch {
   #view: DataView;
   #end: number = BATCH_PREFIX_BYTES;
   #commands = 0;
+  #callers: CallerRuns | undefined = undefined;
   /** This object is used again for each command, so that packing allocates little. */
   readonly #shape: Shape = {
     op: 0,
@@ -224,9 +230,14 @@ export class CommandBatch {
     return this.#commands;
   }
 
-  /** The bytes of the commands so far, without the prefix. */
+  /** The bytes of the commands so far and of their callers, without the prefix. */
   get bytes(): number {
-    return this.#end - BATCH_PREFIX_BYTES;
+    return this.#end - BATCH_PREFIX_BYTES + (this.#callers?.bytes ?? 0);
+  }
+
+  /** Says who has called for the last command. All other commands are the application's. */
+  calledBy(caller: Caller): void {
+    (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);
   }
 
   put(key: Uint8Array, value: Uint8Array, options: PutCommandOptions = NO_OPTIONS): void {
@@ -267,6 +278,10 @@ export class CommandBatch {
   /** Adds a transaction that packTxn() has packed. */
   txn(packed: Uint8Array): void {
     this.#append(OP_TXN, 0, NOTHING, packed, NOTHING, undefined, undefined);
+  }
+
+  changeAccounts(change: AccountChange): void {
+    this.#append(OP_ACCOUNTS, 0, NOTHING, packAccountChange(change), NOTHING, undefined, undefined);
   }
 
   /**
@@ -332,12 +347,21 @@ export class CommandBatch {
    */
   finish(): Uint8Array<ArrayBuffer> {
     this.#reserve(0);
+    if (this.#callers !== undefined) this.#appendCallers(this.#callers.finish(this.#commands));
     const record = 2 * this.#end > this.#buffer.length ? this.#buffer.subarray(0, this.#end) : this.#buffer.slice(0, this.#end);
     this.#capacityBytes = Math.min(1_048_576, Math.max(512, this.#end + (this.#end >>> 2)));
     this.#buffer = new Uint8Array(0);
     this.#end = BATCH_PREFIX_BYTES;
     this.#commands = 0;
     return record;
+  }
+
+  #appendCallers(runs: Uint8Array): void {
+    this.#reserve(runs.length);
+    copyBytes(runs, this.#buffer, this.#end);
+    this.#end += runs.length;
+    writeCallerBytes(this.#buffer, runs.length);
+    this.#callers = undefined;
   }
 
   #append(
@@ -407,6 +431,18 @@ export class CommandBatch {
     this.#buffer = grown;
     this.#view = new DataView(grown.buffer);
   }
+}
+
+/** Returns a copy of a finished batch without callers, in which all commands are this caller's. */
+export function withCaller(record: Uint8Array, commands: number, caller: Caller): Uint8Array<ArrayBuffer> {
+  const callers = new CallerRuns();
+  callers.add(caller, 0, commands);
+  const runs = callers.finish(commands);
+  const called = new Uint8Array(record.length + runs.length);
+  called.set(record);
+  called.set(runs, record.length);
+  writeCallerBytes(called, runs.length);
+  return called;
 }
 
 function packNumbers(...numbers: readonly number[]): Uint8Array {

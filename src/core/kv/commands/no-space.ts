@@ -8,7 +8,7 @@
  *
  *   value of OP_NO_SPACE:  f64 which of SHORTAGES, from 1 | f64 used | f64 max
  */
-import { BATCH_PREFIX_BYTES } from "../../batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
 import {
   COMMAND_HEADER_BYTES,
   NO_SPACE_BYTES,
@@ -71,14 +71,15 @@ export function growth(record: Uint8Array, count: number): "none" | "some" | "al
 
 /**
  * Returns the same batch with each growing command replaced by its refusal. The batch's header
- * stays as it is.
+ * and its callers stay as they are.
  */
 export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceRefusal): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   // A stub can be longer than the command that it replaces, so room is reserved for each command.
   // `count` comes from the sender and is bounded by what the record can hold.
   const most = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
-  const out = new Uint8Array(record.byteLength + most * STUB_BYTES);
+  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const out = new Uint8Array(record.byteLength + most * STUB_BYTES + (callers?.length ?? 0));
   const outView = new DataView(out.buffer);
   out.set(record.subarray(0, BATCH_PREFIX_BYTES));
   let from = BATCH_PREFIX_BYTES;
@@ -95,8 +96,9 @@ export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceR
     }
     from += length;
   }
+  if (callers !== undefined) out.set(callers, to);
   // The record becomes part of the log, so it gets an array of its own size.
-  return out.slice(0, to);
+  return out.slice(0, to + (callers?.length ?? 0));
 }
 
 /**

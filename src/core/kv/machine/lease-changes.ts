@@ -17,6 +17,7 @@ export class LeaseChanges {
   readonly #data: RevisionedData;
   #keys: LeaseKeys | undefined = undefined;
   #ids: Uint8Array | undefined = undefined;
+  #denied: ReadonlySet<string> | undefined = undefined;
   #renewed = 0;
   /** Why the lease ends, or the last one ended, and how many of its keys were deleted so far. */
   cause: DeletionCause = "expiry";
@@ -66,8 +67,12 @@ export class LeaseChanges {
     return 0;
   }
 
-  /** Begins a renewal. `ids` must not change until isRenewing is false again. */
-  beginRenewal(ids: Uint8Array): void {
+  /**
+   * Begins a renewal. `ids` must not change until isRenewing is false again. The `denied` ones are
+   * answered as if they did not exist.
+   */
+  beginRenewal(ids: Uint8Array, denied: ReadonlySet<string>): void {
+    this.#denied = denied;
     this.#ids = ids;
     this.#renewed = 0;
   }
@@ -83,7 +88,7 @@ export class LeaseChanges {
     let left = budget;
     while (left > 0 && this.#renewed < count) {
       const id = leaseIdAt(ids, this.#renewed++);
-      const ttlMs = id === undefined ? 0 : this.#data.leases.renew(id, clockMs);
+      const ttlMs = id === undefined || this.#denied!.has(id) ? 0 : this.#data.leases.renew(id, clockMs);
       results?.addRenewed(ttlMs);
       left--;
     }

@@ -30,6 +30,7 @@ import {
   FLAG_NO_END,
   FLAG_PREV_KV,
   FLAG_TTL,
+  OP_ACCOUNTS,
   OP_COMPACT,
   OP_DELETE_KEY,
   OP_DELETE_RANGE,
@@ -68,6 +69,11 @@ import { readTxn, TxnReader } from "../commands/txn-codec.ts";
 import { TxnReading } from "./txn-reading.ts";
 import { isReadOnly, oldestRead } from "../commands/txn-command.ts";
 import { TxnRun } from "./txn.ts";
+import { readAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import type { Accounts } from "../accounts/accounts.ts";
+import { CallerReader, type Caller } from "../accounts/caller.ts";
+import { refusalOfDenial } from "../accounts/judge.ts";
+import { CommandJudging } from "./command-judging.ts";
 
 export type { Pin } from "../table/pins.ts";
 
@@ -113,7 +119,12 @@ export interface MachineEntry {
   readonly featureLevel: number;
   /** The session numbers of the commands, or undefined if they belong to no session. */
   readonly session?: BatchSession | undefined;
+  /** Who has called for the commands (accounts/caller.ts). Without it, all are the application's. */
+  readonly callers?: Uint8Array | undefined;
 }
+
+/** Hears of a change of the accounts, before any later revision can be read. */
+export type AccountsListener = (change: AccountChange, caller: Caller | undefined) => void;
 
 /**
  * Applies entries and answers reads. Between begin() and the step() that returns true, reads may
@@ -128,6 +139,12 @@ export class KvMachine {
   readonly #resultWriter: ResultWriter = new ResultWriter();
   /** This writer begins each answer to point reads with the size of the last one. */
   readonly #answerWriter = new ByteWriter();
+  readonly #callers: CallerReader = new CallerReader();
+  readonly #judging: CommandJudging;
+  /** The caller of the present command, and the revision before that command. */
+  #caller: Caller | undefined = undefined;
+  #revisionBeforeCommand = 0;
+  onAccountsChanged: AccountsListener | undefined = undefined;
   #currentRevision = 1;
   #publishedRevision = 0;
   #freed: number;
@@ -165,6 +182,7 @@ export class KvMachine {
     this.table = options.table;
     this.data = state?.data ?? new RevisionedData(options.table, options.history ?? HISTORY_LIMITS, 0);
     this.#leaseChanges = new LeaseChanges(this.data);
+    this.#judging = new CommandJudging(this.data);
     this.#sessions = new SessionApplying(this.data.sessions, this.#resultWriter);
     this.#freed = this.data.ledger.compactRevision;
     if (state !== undefined) {
@@ -271,6 +289,16 @@ export class KvMachine {
     return this.data.leasedKeysDeleted;
   }
 
+  /** Only the machine may change them. */
+  get accounts(): Accounts {
+    return this.data.accounts;
+  }
+
+  /** Returns the user who has written a revision, or "" (accounts/authors.ts). */
+  authorOf(revision: number): string {
+    return this.data.authors.of(revision);
+  }
+
   get leases(): number {
     return this.data.leases.count;
   }
@@ -303,6 +331,7 @@ export class KvMachine {
     this.#expiredKeys = 0;
     this.#keptBytes = 0;
     this.#sessions.beginEntry(entry.session, this.#clock, wantResults);
+    this.#callers.open(entry.callers);
     if (entry.commands !== undefined) this.#commands.open(entry.commands, entry.featureLevel);
   }
 
@@ -320,6 +349,9 @@ export class KvMachine {
         budget = this.#deleteKeys(this.#deleting, budget);
       } else if (this.#txn !== undefined) {
         budget = this.#runTxn(this.#txn, budget);
+      } else if (this.#judging.isUnderWay) {
+        budget = this.#judging.step(budget);
+        if (!this.#judging.isUnderWay) this.#runJudged(this.#entry, this.#commandsDone - 1);
       } else if (this.#expiryDone) {
         finished = !this.#runCommand(this.#entry);
         budget -= 1 + (this.#keptNow >>> BYTES_A_RECORD_LOG2);
@@ -468,6 +500,8 @@ export class KvMachine {
       limits: this.history,
       leases: this.data.leases.copyColumns(),
       sessions: this.data.sessions.copy(),
+      accounts: this.data.accounts.copy(),
+      authors: this.data.authors.copy(),
       pin: this.#pins.holdAnyway(this.compactRevision),
     };
   }
@@ -496,6 +530,7 @@ export class KvMachine {
 
   #finishEntry(entry: MachineEntry): void {
     this.#commands.close();
+    this.#callers.open(undefined);
     this.#index = entry.index;
     this.#term = entry.term;
     this.#entry = undefined;
@@ -533,14 +568,18 @@ export class KvMachine {
   /** Runs the next command. Returns false if there is none. */
   #runCommand(entry: MachineEntry): boolean {
     const commands = this.#commands;
+    if (this.#caller !== undefined) this.#noteAuthor(this.#caller);
     if (this.#sessions.isUnderWay) {
       this.#sessions.end(commands.op, this.#currentRevision);
       this.#wantResults = this.#wantAll;
     }
     if (entry.commands === undefined || this.#commandsDone >= Math.min(entry.count, COMMANDS_MAX)) return false;
-    const fault = commands.next();
+    let fault = commands.next();
     if (fault === "end") return false;
     const command = this.#commandsDone++;
+    this.#caller = this.#callers.next();
+    this.#revisionBeforeCommand = this.#currentRevision;
+    if (this.#caller !== undefined && entry.session !== undefined && this.#isForeign(entry.session)) fault ??= "sessionGone";
     if (fault === undefined && entry.session !== undefined) {
       // Every member makes the answer that the session will remember, even if nobody waits for it
       // here. For a plain put, the revision is enough.
@@ -552,7 +591,34 @@ export class KvMachine {
       if (this.#wantResults) this.#resultWriter.refuse(commands.op, this.#currentRevision, fault, undefined);
       return true;
     }
+    this.#judging.begin(commands, this.#caller);
+    if (!this.#judging.isUnderWay) this.#runJudged(entry, command);
+    return true;
+  }
+
+  /** Notes who has written the revision of the last command. A command writes one at most. */
+  #noteAuthor({ user }: Caller): void {
+    this.#caller = undefined;
+    if (user !== "" && this.#currentRevision > this.#revisionBeforeCommand) this.data.authors.note(this.#currentRevision, user);
+  }
+
+  /**
+   * Tells whether another user than the present caller has opened this session of a client. Ids of
+   * sessions can be guessed, and a session remembers answers that only its owner may see.
+   */
+  #isForeign({ high, low }: Pick<BatchSession, "high" | "low">): boolean {
+    return (low & 0xffff) === CLIENT_SESSION_PLACE && this.data.sessions.ownerOf(high, low) !== (this.#caller?.user ?? "");
+  }
+
+  /** Runs the present command, unless it was denied. */
+  #runJudged(entry: MachineEntry, command: number): void {
+    const commands = this.#commands;
+    const { denial } = this.#judging;
+    if (denial !== undefined) return this.#refuse(refusalOfDenial(denial), undefined);
     switch (commands.op) {
+      case OP_ACCOUNTS:
+        this.#changeAccounts(entry);
+        break;
       case OP_DELETE_RANGE:
         this.#beginDelete();
         break;
@@ -578,7 +644,7 @@ export class KvMachine {
         this.#grantLease();
         break;
       case OP_LEASE_RENEW:
-        this.#leaseChanges.beginRenewal(commands.value());
+        this.#leaseChanges.beginRenewal(commands.value(), this.#judging.deniedLeases);
         if (this.#wantResults) this.#resultWriter.beginRenewal(commands.valueBytes / LEASE_ID_BYTES);
         break;
       case OP_LEASE_REVOKE:
@@ -593,13 +659,20 @@ export class KvMachine {
         this.#openSession(entry, command, { window: commands.number(0), lifeMs: commands.number(1) });
         break;
       case OP_SESSION_CLOSE:
-        if (!this.data.sessions.close(commands.word(0), commands.word(1))) this.#refuse("sessionGone", undefined);
-        else if (this.#wantResults) this.#resultWriter.done(OP_SESSION_CLOSE, this.#currentRevision);
+        this.#closeSession({ high: commands.word(0), low: commands.word(1) });
         break;
       default:
         this.#write(entry, command);
     }
-    return true;
+  }
+
+  #changeAccounts(entry: MachineEntry): void {
+    const change = readAccountChange(this.#commands.value());
+    if (change === undefined) return this.#refuse("malformed", undefined);
+    const refusal = this.data.accounts.apply(change);
+    if (refusal !== undefined) return this.#refuse(refusal, undefined);
+    this.onAccountsChanged?.(change, this.#caller);
+    if (this.#wantResults) this.#resultWriter.accountsChanged(this.#currentRevision, entry.index);
   }
 
   /** Runs a put or a compare-and-swap. */
@@ -768,8 +841,14 @@ export class KvMachine {
     const { high, low } = wordsOfCommand(entry.index, command);
     const share = command === CLIENT_SESSION_PLACE && entry.featureLevel >= CLIENTS_LEVEL ? CLIENT_SESSIONS_SHARE : 1;
     const full = this.data.sessions.open({ high, low, ...bounds }, this.#clock, share);
-    if (full !== undefined) this.#refuse(full, undefined);
-    else if (this.#wantResults) this.#resultWriter.sessionOpened(this.#currentRevision, high, low);
+    if (full !== undefined) return this.#refuse(full, undefined);
+    this.data.sessions.setOwner(high, low, this.#caller?.user ?? "");
+    if (this.#wantResults) this.#resultWriter.sessionOpened(this.#currentRevision, high, low);
+  }
+
+  #closeSession(id: Pick<BatchSession, "high" | "low">): void {
+    if (this.#isForeign(id) || !this.data.sessions.close(id.high, id.low)) this.#refuse("sessionGone", undefined);
+    else if (this.#wantResults) this.#resultWriter.done(OP_SESSION_CLOSE, this.#currentRevision);
   }
 
   #grantLease(): void {

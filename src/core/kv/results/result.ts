@@ -8,6 +8,7 @@
  *   deletion         f64 deleted | u32 kvs | kv before ...
  *   compareAndSwap   nothing: a flag says whether it succeeded
  *   increment        f64 the new number
+ *   accounts         f64 the index of the entry
  *   lease renewal    u32 leases | f64 ttlMs ...    in the order asked; 0: the lease does not exist
  *   lease grant, lease revocation   nothing
  *   transaction      the answers of its operations (txn-result.ts);
@@ -25,6 +26,7 @@ import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
 import { limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
 import { ByteWriter } from "../../bytes.ts";
 import {
+  OP_ACCOUNTS,
   OP_DELETE_KEY,
   OP_DELETE_RANGE,
   OP_INCREMENT,
@@ -132,6 +134,13 @@ export class ResultWriter {
     this.#open(OP_SESSION_OPEN, 0);
     this.#writer.u32(high);
     this.#writer.u32(low);
+    this.#close(revision, 0);
+  }
+
+  /** Writes the result of a change of accounts. `index` is that of its entry. */
+  accountsChanged(revision: number, index: number): void {
+    this.#open(OP_ACCOUNTS, 0);
+    this.#writer.f64(index);
     this.#close(revision, 0);
   }
 
@@ -365,6 +374,11 @@ export class ResultReader {
   /** The number that an increment has left in its key. */
   get counter(): number {
     return this.op === OP_INCREMENT && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
+  }
+
+  /** The index of the entry that has changed the accounts. */
+  get index(): number {
+    return this.op === OP_ACCOUNTS && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
   }
 
   /** The number of leases that a renewal named. */

@@ -14,6 +14,8 @@
  *   answer   u8 7 | u8 0 | u16 0 | u32 id, high word | u32 id, low word | f64 number
  *            | u32 bytes | bytes
  *            the answers of all sessions, the oldest first
+ *   account  u8 8 | u8 0 | u16 0 | u32 bytes | JSON
+ *            users, roles, authors and owners of sessions (account-records.ts)
  *   base     u8 2 | kv
  *            the live keys as of the compact revision, in key order
  *   put      u8 3 | kv
@@ -39,10 +41,12 @@ export const TAG_DELETE = 4;
 export const TAG_END = 5;
 export const TAG_SESSION = 6;
 export const TAG_ANSWER = 7;
+export const TAG_ACCOUNT = 8;
 
 export const LEASE_RECORD_BYTES = 26;
 export const DELETE_HEADER_BYTES = 16;
 export const SESSION_HEADER_BYTES = 44;
 export const SESSION_SLOT_BYTES = 16;
 export const KEPT_ANSWER_HEADER_BYTES = 24;
+export const ACCOUNT_HEADER_BYTES = 8;
 export const END_BYTES = 24;

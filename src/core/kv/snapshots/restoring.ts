@@ -15,6 +15,7 @@ import { decodeKv, KV_HEADER_BYTES, packedKvBytes, type UnpackedKv } from "../ta
 import { RevisionedData } from "../state/state.ts";
 import { restoreAnswer, restoreSession } from "./session-records.ts";
 import {
+  ACCOUNT_HEADER_BYTES,
   KEPT_ANSWER_HEADER_BYTES,
   DELETE_HEADER_BYTES,
   END_BYTES,
@@ -24,6 +25,7 @@ import {
   SNAPSHOT_HEADER_BYTES,
   SNAPSHOT_MAGIC,
   SNAPSHOT_VERSION,
+  TAG_ACCOUNT,
   TAG_ANSWER,
   TAG_BASE,
   TAG_DELETE,
@@ -34,6 +36,7 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { Table } from "../table/table.ts";
+import { restoreAccountRecord } from "./account-records.ts";
 
 export { SnapshotReading } from "./writing.ts";
 
@@ -48,6 +51,7 @@ export type SnapshotFaultReason =
   | "order"
   | "lease"
   | "session"
+  | "account"
   | "count"
   | "checksum"
   | "trailing"
@@ -199,6 +203,8 @@ export class SnapshotRestoring {
       }
       case TAG_ANSWER:
         return left < KEPT_ANSWER_HEADER_BYTES ? 0 : KEPT_ANSWER_HEADER_BYTES + this.#view.getUint32(at + 20, true);
+      case TAG_ACCOUNT:
+        return left < ACCOUNT_HEADER_BYTES ? 0 : ACCOUNT_HEADER_BYTES + this.#view.getUint32(at + 4, true);
       case TAG_END:
         return END_BYTES;
       default:
@@ -248,6 +254,11 @@ export class SnapshotRestoring {
       case TAG_ANSWER:
         if (this.#sessionsLeft > 0 || this.#bases > 0 || this.#events > 0) return "order";
         return restoreAnswer(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
+      case TAG_ACCOUNT: {
+        if (this.#bases > 0 || this.#events > 0) return "order";
+        const json = this.#bytes.subarray(at + ACCOUNT_HEADER_BYTES, at + this.#recordBytes(at));
+        return restoreAccountRecord(this.#data!, json) ? undefined : "account";
+      }
       case TAG_BASE:
         return this.#base(decodeKv(this.#bytes, at + 1));
       case TAG_PUT:

@@ -23,6 +23,7 @@ import {
   TAG_PUT,
 } from "./format.ts";
 import type { TableCursor } from "../table/table.ts";
+import { accountTexts, writeAccountRecord } from "./account-records.ts";
 
 /**
  * The largest number of records that one slice looks at. So a slice may be shorter than asked for,
@@ -34,8 +35,9 @@ const RECORDS_MAX = 1_024;
 export class SnapshotReading {
   readonly #basis: SnapshotBasis;
   readonly #cursor: TableCursor;
+  readonly #accountTexts: Iterator<string, undefined>;
   readonly #writer: ByteWriter = new ByteWriter(65_536);
-  #phase: "header" | "leases" | "sessions" | "answers" | "base" | "events" | "end" | "done" = "header";
+  #phase: "header" | "leases" | "sessions" | "answers" | "accounts" | "base" | "events" | "end" | "done" = "header";
   #isPreamble = false;
   #sent = 0;
   #crc = 0;
@@ -54,6 +56,7 @@ export class SnapshotReading {
 
   constructor(basis: SnapshotBasis) {
     this.#basis = basis;
+    this.#accountTexts = accountTexts(basis);
     this.#cursor = basis.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
     this.#event = basis.table.seekEvent(basis.compactRevision + 1);
   }
@@ -80,7 +83,7 @@ export class SnapshotReading {
 
   /**
    * Makes the stream end before the first base record. What comes before it (leases, sessions,
-   * answers) has no revision. The caller must call cancel() afterwards.
+   * answers, accounts) has no revision. The caller must call cancel() afterwards.
    */
   onlyPreamble(): this {
     this.#isPreamble = true;
@@ -128,6 +131,9 @@ export class SnapshotReading {
           break;
         case "answers":
           this.#oneAnswer();
+          break;
+        case "accounts":
+          this.#oneAccount();
           break;
         case "base":
           this.#oneBase();
@@ -196,11 +202,23 @@ export class SnapshotReading {
     const writer = this.#writer;
     const answer = this.#basis.sessions.answers[this.#answer++];
     if (answer === undefined) {
-      this.#phase = "base";
+      this.#phase = "accounts";
       return;
     }
     const start = writer.length;
     writeAnswer(writer, answer);
+    this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
+  }
+
+  #oneAccount(): void {
+    const writer = this.#writer;
+    const text = this.#accountTexts.next().value;
+    if (text === undefined) {
+      this.#phase = "base";
+      return;
+    }
+    const start = writer.length;
+    writeAccountRecord(writer, text);
     this.#recordsCrc = crc32(writer.written(start), this.#recordsCrc);
   }
 

@@ -56,6 +56,8 @@ export interface Session {
   readonly low: number;
   readonly window: number;
   readonly lifeMs: number;
+  /** The user who has opened the session of a client, or "". Nobody else gets its answers. */
+  owner: string;
   dueMs: number;
   acked: number;
   /** The highest number that has an answer. */
@@ -136,6 +138,18 @@ export class SessionTable {
     if (session === undefined) return false;
     this.#remove(session);
     return true;
+  }
+
+  /** Returns undefined if there is no such session. */
+  ownerOf(high: number, low: number): string | undefined {
+    return this.#find(high, low)?.owner;
+  }
+
+  /** Returns false if there is no such session. */
+  setOwner(high: number, low: number, owner: string): boolean {
+    const session = this.#find(high, low);
+    if (session !== undefined) session.owner = owner;
+    return session !== undefined;
   }
 
   /** Ends the sessions that are due. */
@@ -313,6 +327,7 @@ export class SessionTable {
       low,
       window,
       lifeMs,
+      owner: "",
       dueMs,
       acked,
       highest: acked,

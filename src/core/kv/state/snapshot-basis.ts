@@ -13,6 +13,9 @@ export interface SnapshotBasis {
   readonly limits: HistoryLimits;
   readonly leases: LeaseColumns;
   readonly sessions: SessionsCopy;
+  /** The results of Accounts.copy() and Authors.copy(). */
+  readonly accounts: readonly string[];
+  readonly authors: readonly (() => string)[];
   /** Holds the compact revision. */
   readonly pin: Pin;
 }

@@ -9,6 +9,9 @@ import { DATA_BYTES_MAX, KEYS_MAX } from "../limits.ts";
 import { LeaseTable } from "./lease-table.ts";
 import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
+import { Accounts } from "../accounts/accounts.ts";
+import { Authors } from "../accounts/authors.ts";
+import { LeaseWriters } from "../accounts/lease-writers.ts";
 
 const NOTHING = new Uint8Array(0);
 
@@ -17,6 +20,9 @@ export class RevisionedData {
   readonly table: Table;
   readonly leases: LeaseTable = new LeaseTable();
   readonly sessions: SessionTable = new SessionTable();
+  readonly accounts: Accounts = new Accounts();
+  readonly authors: Authors = new Authors();
+  readonly leaseWriters: LeaseWriters = new LeaseWriters(this.accounts);
   readonly ledger: HistoryLedger;
   /** The logical bytes of the live keys (docs/formats.md). */
   #liveByteCount: number = 0;
@@ -92,6 +98,7 @@ export class RevisionedData {
     // must not end in between.
     if (lease !== undefined) this.leases.attach(lease, ref);
     if (before !== 0) this.leave(before);
+    if (lease !== undefined) this.leaseWriters.onKey(lease, key);
     return before;
   }
 

@@ -1,0 +1,214 @@
+/**
+ * Stands before the handler of every method, for gRPC, the JSON gateway and WebSockets alike. It finds
+ * out who calls, and judges the request by the method's rule. The order of checks is etcd's: the form
+ * of the request, the token, the rights, and only then the data.
+ */
+import type { Gate } from "../../client/auth/gate.ts";
+import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/accounts/caller.ts";
+import { NEEDS_NOTHING, type Need } from "../../core/kv/accounts/judge.ts";
+import { EngineError } from "../../errors.ts";
+import { TIMER_MS_MAX, type Clock, type Timer } from "../../host/clock.ts";
+import { GrpcStatus, Later, LongMessage, RpcError, type CallContext, type LaterListener } from "../../rpc/index.ts";
+import type { MethodKind } from "../../rpc/index.ts";
+import type { Backend } from "../backend.ts";
+import { etcdError, wireError } from "../etcd-errors.ts";
+import type { Login, Logins } from "../logins/logins.ts";
+import { HeldCall } from "./held-call.ts";
+import type { Rule } from "./rule.ts";
+
+/** The handler of any method (ServiceHandlers). */
+// oxlint-disable-next-line typescript/no-explicit-any -- requests and calls of one method agree; a table of all cannot say so
+export type CallerHandler = (request: any, call: any, caller: Caller) => unknown;
+
+const RECIPE_DENIALS: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("permissionDenied").message]);
+
+/** Each method has one. */
+export class Guard {
+  readonly #gate: Gate;
+  readonly #clock: Clock;
+  readonly #txnOpsMax: number;
+  readonly #logins: Logins;
+  readonly #kind: MethodKind;
+  readonly #rule: Rule<unknown>;
+  readonly #handler: CallerHandler;
+
+  constructor(
+    { backend, logins }: { readonly backend: Backend; readonly logins: Logins },
+    method: { readonly kind: MethodKind; readonly rule: Rule<never>; readonly handler: CallerHandler },
+  ) {
+    this.#gate = backend.internals.gate;
+    this.#clock = backend.clock;
+    this.#txnOpsMax = backend.txnOpsMax;
+    this.#logins = logins;
+    this.#kind = method.kind;
+    this.#rule = method.rule as Rule<unknown>;
+    // A stream of requests has no request beside its call.
+    this.#handler = method.kind === "bidi" ? (_request, call, caller) => method.handler(call, caller, caller) : method.handler;
+  }
+
+  /** Takes the place of the handler. Most calls pass without a promise. */
+  serve(request: unknown, given: CallContext): unknown {
+    const call = this.#kind === "bidi" ? (request as CallContext) : given;
+    const { judging } = this.#rule;
+    if (judging === "open") return this.#handler(request, call, ANONYMOUS);
+    const login = this.#logins.identify(call);
+    if (login instanceof Promise || judging === "settled") return this.#serveLater(request, call, login);
+    if (this.#gate.isOpenTo(login.caller)) return this.#run(request, call, login, undefined);
+    const needs = this.#needs(request);
+    const isAllowed = this.#gate.allows(login.caller, needs) && !this.#mayMissCertificate(call);
+    return isAllowed ? this.#run(request, call, login, needs) : this.#serveLater(request, call, login);
+  }
+
+  #needs(request: unknown): readonly Need[] {
+    return this.#rule.needs(request, this.#txnOpsMax);
+  }
+
+  /** A member that has not caught up may believe that auth is off, and take a certificate for nobody. */
+  #mayMissCertificate(call: CallContext): boolean {
+    return this.#gate.isInDoubt && this.#rule.judging !== "read" && call.peer.certificate !== undefined;
+  }
+
+  async #serveLater(request: unknown, call: CallContext, identified: Login | Promise<Login>): Promise<unknown> {
+    // The form of the request is checked first, and may throw before the token's answer is awaited.
+    if (identified instanceof Promise) identified.catch(() => {});
+    const needs = this.#needs(request);
+    const login = await this.#admit(call, identified, needs).catch((error: unknown) => {
+      throw this.#wireError(error);
+    });
+    if (call.isCancelled) throw etcdError("cancelled");
+    const held = this.#isHeld ? new HeldCall(call, this.#kind !== "unary") : undefined;
+    const result = this.#run(request, call, login, needs, held);
+    if (result instanceof Later) return result.promise();
+    // This promise would end a stream whose handler wants to end it itself.
+    if (!(result instanceof Promise) && this.#kind !== "unary") await held?.ended;
+    return result;
+  }
+
+  async #admit(call: CallContext, identified: Login | Promise<Login>, needs: readonly Need[]): Promise<Login> {
+    const gate = this.#gate;
+    await gate.open();
+    let login = await this.#orBadToken(identified);
+    const mustCatchUp = this.#rule.judging === "settled" || this.#mayMissCertificate(call);
+    // Each watch of the stream tells a bad token, as in etcd.
+    if (login.caller === BAD_TOKEN) return login;
+    if (login.caller !== ANONYMOUS) await gate.admit(login.caller, needs, mustCatchUp);
+    else {
+      if (mustCatchUp || !gate.allows(ANONYMOUS, needs)) await gate.catchUp();
+      // The member may have learned only now that auth is on, and that the caller has a name.
+      login = await this.#orBadToken(this.#logins.identify(call));
+      if (login.caller !== BAD_TOKEN) await gate.admit(login.caller, needs);
+    }
+    return login;
+  }
+
+  async #orBadToken(identified: Login | Promise<Login>): Promise<Login> {
+    try {
+      const login = await identified;
+      const isBad = this.#rule.judging === "inBand" && this.#gate.refusal(login.caller, NEEDS_NOTHING) !== undefined;
+      return isBad ? { ...login, caller: BAD_TOKEN } : login;
+    } catch (error) {
+      if (this.#rule.judging !== "inBand" || !EngineError.is(error, "UNAUTHENTICATED")) throw error;
+      return { caller: BAD_TOKEN, endsAtMs: Infinity };
+    }
+  }
+
+  get #isHeld(): boolean {
+    return this.#rule.judging === "held" || this.#rule.judging === "inBand";
+  }
+
+  /** Runs the handler of an admitted call. `needs` are undefined while auth is off. */
+  #run(request: unknown, call: CallContext, login: Login, needs: readonly Need[] | undefined, held?: HeldCall): unknown {
+    const { judging, isRecipe } = this.#rule;
+    if (judging === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
+    const result = this.#isHeld
+      ? this.#runHeld(request, held ?? new HeldCall(call, this.#kind !== "unary"), login, needs ?? this.#needs(request))
+      : judging === "read"
+        ? this.#runRead(request, call, login.caller, needs)
+        : this.#handler(request, call, login.caller);
+    if (isRecipe !== true || !(result instanceof Promise)) return result;
+    return result.catch((error: unknown) => Promise.reject(this.#wireError(error) as Error));
+  }
+
+  #runRead(request: unknown, call: CallContext, caller: Caller, needs: readonly Need[] | undefined): unknown {
+    const { version } = this.#gate.accounts;
+    const result = this.#handler(request, call, caller);
+    if (result instanceof Later) return new JudgedAnswer(this, { request, caller, needs, version }, result);
+    if (!(result instanceof Promise)) return result;
+    return result.then((answer: unknown) => {
+      const refusal = this.refusalOfAnswer({ request, caller, needs, version });
+      if (refusal === undefined) return answer;
+      // This releases the revision that the pieces would have been read at.
+      if (answer instanceof LongMessage) void answer.pieces[Symbol.asyncIterator]().return?.();
+      throw refusal;
+    });
+  }
+
+  /** Judges a read again whose answer is there, if the accounts have changed since it was admitted. */
+  refusalOfAnswer({ request, caller, needs, version }: AdmittedRead): unknown {
+    if (this.#gate.accounts.version === version) return undefined;
+    return wireError(this.#gate.refusal(caller, needs ?? this.#needs(request)));
+  }
+
+  #runHeld(request: unknown, call: HeldCall, { caller, endsAtMs }: Login, needs: readonly Need[]): unknown {
+    const abort = (error: unknown): void => call.abort(this.#wireError(error) as RpcError);
+    const release = this.#rule.judging === "held" ? this.#gate.hold(caller, needs, abort) : undefined;
+    let timer: Timer | undefined;
+    if (endsAtMs !== Infinity) {
+      timer = this.#clock.setTimer(Math.min(TIMER_MS_MAX, endsAtMs - this.#clock.wallNow()), () =>
+        abort(etcdError("tokenEnded")),
+      );
+      timer.unref?.();
+    }
+    void call.ended.then(() => {
+      release?.();
+      timer?.cancel();
+    });
+    try {
+      const result = this.#handler(request, call, caller);
+      if (!(result instanceof Promise)) return result;
+      return result
+        .then((answer: unknown) => (call.reason === undefined || this.#kind !== "unary" ? answer : Promise.reject(call.reason)))
+        .finally(() => call.finish());
+    } catch (error) {
+      call.finish();
+      throw error;
+    }
+  }
+
+  #wireError(error: unknown): unknown {
+    const wire = wireError(error);
+    const isUnknown = this.#rule.isRecipe === true && RpcError.is(wire) && RECIPE_DENIALS.has(wire.message);
+    return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wire.message) : wire;
+  }
+}
+
+/** A read, with the version of the accounts by which it was admitted. */
+export interface AdmittedRead {
+  readonly request: unknown;
+  readonly caller: Caller;
+  readonly needs: readonly Need[] | undefined;
+  readonly version: number;
+}
+
+/** Passes the answer of a read on, unless its right was revoked meanwhile. */
+class JudgedAnswer extends Later<unknown> implements LaterListener {
+  readonly #guard: Guard;
+  readonly #read: AdmittedRead;
+
+  constructor(guard: Guard, read: AdmittedRead, answer: Later<unknown>) {
+    super();
+    this.#guard = guard;
+    this.#read = read;
+    answer.listen(this);
+  }
+
+  onResponse(response: unknown): void {
+    const refusal = this.#guard.refusalOfAnswer(this.#read);
+    if (refusal === undefined) this.succeed(response);
+    else this.fail(refusal);
+  }
+
+  onError(error: unknown): void {
+    this.fail(error);
+  }
+}

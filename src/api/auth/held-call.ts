@@ -1,0 +1,106 @@
+/**
+ * A call that the server can end from outside, when its right or its token has ended. For its
+ * handler that looks like a cancellation, so the handler cleans up as it does then.
+ */
+import type { CallContext, DuplexStream, LongMessage, RpcError } from "../../rpc/index.ts";
+
+type AnyStream = DuplexStream<unknown, unknown>;
+
+export class HeldCall implements AnyStream {
+  /** Resolves when the call is over, however it has ended. */
+  readonly ended: Promise<void>;
+  /** A unary call has only the methods of CallContext, and its handler uses no others. */
+  readonly #call: AnyStream;
+  readonly #isStream: boolean;
+  #onEnded: () => void = () => {};
+  #callbacks: ((reason: RpcError) => void)[] = [];
+  #reason: RpcError | undefined;
+
+  constructor(call: CallContext, isStream: boolean) {
+    this.#call = call as AnyStream;
+    this.#isStream = isStream;
+    this.ended = new Promise((resolve) => (this.#onEnded = resolve));
+    call.onCancel((reason) => this.#cancel(reason));
+  }
+
+  /** Why the call was cancelled or aborted. */
+  get reason(): RpcError | undefined {
+    return this.#reason;
+  }
+
+  /** Ends a stream with this error at once, and cancels the handler. */
+  abort(reason: RpcError): void {
+    if (this.#isStream) this.#call.fail(reason);
+    this.#cancel(reason);
+  }
+
+  /** Must be called when the handler's promise has settled. */
+  finish(): void {
+    this.#onEnded();
+  }
+
+  #cancel(reason: RpcError): void {
+    this.#reason ??= reason;
+    this.#onEnded();
+    for (const callback of this.#callbacks.splice(0)) callback(reason);
+  }
+
+  get isCancelled(): boolean {
+    return this.#reason !== undefined;
+  }
+
+  get peer(): CallContext["peer"] {
+    return this.#call.peer;
+  }
+
+  header(name: string): string | undefined {
+    return this.#call.header(name);
+  }
+
+  onCancel(callback: (reason: RpcError) => void): void {
+    if (this.#reason === undefined) this.#callbacks.push(callback);
+    else callback(this.#reason);
+  }
+
+  sendHead(): void {
+    this.#call.sendHead();
+  }
+
+  send(message: unknown): boolean {
+    return this.#call.send(message);
+  }
+
+  sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): boolean {
+    return this.#call.sendParts(first, second, third);
+  }
+
+  sendLong(message: LongMessage): Promise<void> {
+    return this.#call.sendLong(message);
+  }
+
+  writable(): Promise<void> {
+    return this.#call.writable();
+  }
+
+  drained(): Promise<void> {
+    return this.#call.drained();
+  }
+
+  end(): void {
+    this.#call.end();
+    this.#onEnded();
+  }
+
+  fail(error: unknown): void {
+    this.#call.fail(error);
+    this.#onEnded();
+  }
+
+  listen(listener: Parameters<AnyStream["listen"]>[0]): void {
+    this.#call.listen(listener);
+  }
+
+  [Symbol.asyncIterator](): AsyncIterator<unknown> {
+    return this.#call[Symbol.asyncIterator]();
+  }
+}

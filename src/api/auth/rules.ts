@@ -1,0 +1,175 @@
+/**
+ * The rules of all methods, in one table. A new method does not compile without its line.
+ * docs/auth.md has the same table for people.
+ */
+import { prefixEnd } from "../../core/bytes.ts";
+import { NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER, type Need } from "../../core/kv/accounts/judge.ts";
+import { needsOfTxn, needsOfWrite } from "../../core/kv/commands/command-needs.ts";
+import { etcdError } from "../etcd-errors.ts";
+import { readInterval } from "../intervals.ts";
+import { NO_ID, type MessageName, type ProtoMessage } from "../schema/messages.ts";
+import type { ServiceName } from "../schema/services.ts";
+import type { SERVICES } from "../schema/tables.ts";
+import { peerAddressOf } from "../services/cluster.ts";
+import { checkPutRequest, checkRangeRequest } from "../services/kv-requests.ts";
+import { candidatesOf } from "../services/lock-queue.ts";
+import { txnCommand } from "../services/txn.ts";
+import type { Judging, Rule } from "./rule.ts";
+
+type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]
+  ? Rule<Kind extends "bidi" ? unknown : ProtoMessage<Request>>
+  : never;
+
+type Rules = {
+  readonly [Service in ServiceName]: {
+    readonly [Name in keyof (typeof SERVICES)[Service]]: RuleOf<(typeof SERVICES)[Service][Name]>;
+  };
+};
+
+const OPEN: Rule<unknown> = { judging: "open", needs: () => NEEDS_NOTHING };
+const IN_BAND: Rule<unknown> = { judging: "inBand", needs: () => NEEDS_NOTHING };
+const anyUser = (judging: Judging): Rule<unknown> => ({ judging, needs: () => NEEDS_USER });
+const admin = (judging: Judging): Rule<unknown> => ({ judging, needs: () => NEEDS_ADMIN });
+const read = (where: Parameters<typeof needsOfWrite>[0]): readonly Need[] => [{ kind: "read", where }];
+
+function keysOf({
+  key,
+  range_end: end,
+}: {
+  readonly key: Uint8Array;
+  readonly range_end: Uint8Array;
+}): Parameters<typeof read>[0] {
+  if (key.length === 0) throw etcdError("emptyKey");
+  return end.length === 0 ? key : readInterval(key, end);
+}
+
+function needsOfRange(request: ProtoMessage<"etcdserverpb.RangeRequest">): readonly Need[] {
+  checkRangeRequest(request);
+  return read(keysOf(request));
+}
+
+const CANDIDATE: Rule<{ readonly name: Uint8Array }> = {
+  judging: "held",
+  isRecipe: true,
+  needs: ({ name }) => needsOfWrite(candidatesOf(name), true),
+};
+
+const LEADER_KEY: Rule<{ readonly leader?: { readonly key: Uint8Array } | undefined }> = {
+  judging: "write",
+  isRecipe: true,
+  needs: ({ leader }) => {
+    if (leader === undefined) throw etcdError("leaderFieldMissing");
+    return needsOfWrite(leader.key, true);
+  },
+};
+
+export const RULES: Rules = {
+  "etcdserverpb.KV": {
+    Range: { judging: "read", needs: needsOfRange },
+    RangeStream: { judging: "held", needs: needsOfRange },
+    Put: {
+      judging: "write",
+      needs: (request) => {
+        checkPutRequest(request);
+        return needsOfWrite(request.key, request.prev_kv, request.lease === NO_ID ? undefined : request.lease);
+      },
+    },
+    DeleteRange: { judging: "write", needs: (request) => needsOfWrite(keysOf(request), request.prev_kv) },
+    // Its handler judges a transaction that only reads when the answer is there.
+    Txn: { judging: "write", needs: (request, txnOpsMax) => needsOfTxn(txnCommand(request, txnOpsMax)) },
+    Compact: admin("write"),
+  },
+  "etcdserverpb.Watch": { Watch: IN_BAND },
+  // The keys of a lease are judged where they are known: in the machine, or in the answer.
+  "etcdserverpb.Lease": {
+    LeaseGrant: anyUser("write"),
+    LeaseRevoke: anyUser("write"),
+    LeaseKeepAlive: anyUser("held"),
+    LeaseTimeToLive: anyUser("read"),
+    LeaseLeases: admin("read"),
+  },
+  "etcdserverpb.Cluster": {
+    MemberAdd: {
+      judging: "settled",
+      needs: ({ peerURLs }) => {
+        peerAddressOf(peerURLs);
+        return NEEDS_ADMIN;
+      },
+    },
+    MemberRemove: admin("settled"),
+    MemberUpdate: admin("settled"),
+    MemberPromote: admin("settled"),
+    MemberList: anyUser("read"),
+  },
+  "etcdserverpb.Maintenance": {
+    Alarm: { judging: "read", needs: ({ action }) => (action === 0 ? NEEDS_USER : NEEDS_ADMIN) },
+    Status: anyUser("read"),
+    Defragment: admin("read"),
+    Hash: admin("read"),
+    HashKV: admin("read"),
+    Snapshot: admin("held"),
+    // Only a leader takes this call, and its accounts are the newest.
+    MoveLeader: admin("write"),
+    Downgrade: admin("read"),
+  },
+  "etcdserverpb.Auth": {
+    Authenticate: OPEN,
+    AuthStatus: { judging: "settled", needs: () => NEEDS_NOTHING },
+    AuthEnable: admin("settled"),
+    AuthDisable: admin("write"),
+    UserAdd: admin("write"),
+    UserGet: { judging: "settled", needs: ({ name }) => [{ kind: "self", name }] },
+    UserList: admin("settled"),
+    UserDelete: admin("write"),
+    UserChangePassword: admin("write"),
+    UserGrantRole: admin("write"),
+    UserRevokeRole: admin("write"),
+    RoleAdd: admin("write"),
+    RoleGet: { judging: "settled", needs: ({ role }) => [{ kind: "role", name: role }] },
+    RoleList: admin("settled"),
+    RoleDelete: admin("write"),
+    RoleGrantPermission: admin("write"),
+    RoleRevokePermission: admin("write"),
+  },
+  "v3lockpb.Lock": {
+    Lock: CANDIDATE,
+    Unlock: {
+      judging: "write",
+      isRecipe: true,
+      needs: ({ key }) => {
+        if (key.length === 0) throw etcdError("recipeEmptyKey");
+        return needsOfWrite(key, false);
+      },
+    },
+  },
+  "v3electionpb.Election": {
+    Campaign: CANDIDATE,
+    Proclaim: LEADER_KEY,
+    Resign: LEADER_KEY,
+    Leader: { judging: "read", isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
+    Observe: { judging: "held", isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
+  },
+  "d_engine.client.RaftClientService": {
+    HandleClientWrite: {
+      judging: "write",
+      needs: ({ command }) => {
+        const key = (command?.insert ?? command?.delete ?? command?.compare_and_swap)?.key;
+        return key === undefined ? NEEDS_USER : needsOfWrite(key, command?.compare_and_swap !== undefined);
+      },
+    },
+    HandleClientRead: { judging: "read", needs: ({ keys }) => [...NEEDS_USER, ...keys.flatMap(read)] },
+    HandleClientScan: { judging: "read", needs: ({ prefix }) => read({ start: prefix, end: prefixEnd(prefix) }) },
+    // The watch judges its own keys.
+    Watch: anyUser("held"),
+    WatchMembership: anyUser("held"),
+  },
+  "d_engine.server.cluster.ClusterManagementService": {
+    GetClusterMetadata: anyUser("read"),
+    FinishUpgrade: admin("settled"),
+    ChangeMember: admin("settled"),
+  },
+  // Each request of the stream is judged by client/auth/call-needs.ts.
+  "d_engine.remote.Remote": { Calls: anyUser("held") },
+  "grpc.health.v1.Health": { Check: OPEN, Watch: OPEN },
+  "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("held") },
+};

@@ -1,0 +1,77 @@
+/**
+ * Users, roles and permissions. They are etcd's, so `etcdctl user` and `etcdctl role` show and change
+ * the same. docs/auth.md is the guide.
+ */
+import type { CallOptions, Target } from "./kv.ts";
+
+/** Allows a role to read or to write a key or a range. */
+export interface Permission {
+  readonly access: "read" | "write" | "readwrite";
+  /** In answers, a key is text if it is UTF-8, and a range is a prefix if it can be one. */
+  readonly target: Target;
+}
+
+export interface User {
+  readonly name: string;
+  /** The names are sorted. The role "root" allows everything. */
+  readonly roles: readonly string[];
+}
+
+export interface Role {
+  readonly name: string;
+  readonly permissions: readonly Permission[];
+}
+
+export interface NewUser {
+  /** It has 1 to 256 characters. */
+  readonly name: string;
+  /** It has 1 to 72 bytes. A user without one is for certificates, outside issuers and engine.as(). */
+  readonly password?: string | undefined;
+  readonly roles?: readonly string[] | undefined;
+}
+
+export interface AuthStatus {
+  readonly enabled: boolean;
+  /** It begins at 1, and each change of a user or a role adds 1. */
+  readonly revision: number;
+}
+
+/**
+ * Each change goes through the log, and holds for all writes behind it. All calls reject with
+ * NOT_FOUND for a user, a role or a permission that is missing, with ALREADY_EXISTS for a name that is
+ * taken, and with PERMISSION_DENIED unless the caller is the application or has the role "root".
+ */
+export interface Auth {
+  /**
+   * From now on, the clients of all servers must log in. Rejects with REFUSED unless the user "root"
+   * exists and has the role "root". While auth is on, neither can be taken away.
+   */
+  enable(options?: CallOptions): Promise<void>;
+  /** Lets everybody do everything again. All tokens become bad. */
+  disable(options?: CallOptions): Promise<void>;
+  /** Every user may ask this. */
+  status(options?: CallOptions): Promise<AuthStatus>;
+
+  /** The password is hashed in this process. Only the hash is sent and stored. */
+  addUser(user: NewUser, options?: CallOptions): Promise<void>;
+  /** Ends the user's tokens, and the streams that were opened with them. */
+  changePassword(name: string, password: string, options?: CallOptions): Promise<void>;
+  deleteUser(name: string, options?: CallOptions): Promise<void>;
+  /** Returns all users, sorted by name. */
+  users(options?: CallOptions): Promise<readonly User[]>;
+  grantRole(name: string, role: string, options?: CallOptions): Promise<void>;
+  revokeRole(name: string, role: string, options?: CallOptions): Promise<void>;
+
+  addRole(
+    role: { readonly name: string; readonly permissions?: readonly Permission[] | undefined },
+    options?: CallOptions,
+  ): Promise<void>;
+  /** Also takes the role from all users. */
+  deleteRole(name: string, options?: CallOptions): Promise<void>;
+  /** Returns all roles, sorted by name. */
+  roles(options?: CallOptions): Promise<readonly Role[]>;
+  /** A permission for the same target is replaced: "read" and then "write" leaves only "write". */
+  grantPermission(role: string, permission: Permission, options?: CallOptions): Promise<void>;
+  /** The target must be that of a permission. A part of one cannot be revoked. */
+  revokePermission(role: string, target: Target, options?: CallOptions): Promise<void>;
+}

@@ -1,0 +1,91 @@
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { Engine } from "../../index.ts";
+import type { Permission } from "../auth.ts";
+
+async function open(t: TestContext): Promise<Engine> {
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  t.after(() => engine.close());
+  return engine;
+}
+
+test("users and roles are listed as they were added, sorted by name", async (t) => {
+  const { auth } = await open(t);
+  const permissions: readonly Permission[] = [
+    { access: "read", target: { all: true } },
+    { access: "write", target: "a" },
+    { access: "readwrite", target: { prefix: "b/" } },
+    { access: "read", target: { start: "c", end: "x" } },
+    { access: "read", target: { start: "y" } },
+    { access: "read", target: Uint8Array.of(0xff) },
+  ];
+  await auth.addRole({ name: "wärter", permissions: permissions.toReversed() });
+  await auth.addRole({ name: "empty" });
+  await auth.addUser({ name: "zoë", roles: ["wärter", "empty", "empty"] });
+  await auth.addUser({ name: "al", password: "secret" });
+  assert.deepEqual(await auth.roles(), [
+    { name: "empty", permissions: [] },
+    { name: "wärter", permissions },
+  ]);
+  await auth.deleteRole("wärter");
+  assert.deepEqual(await auth.users(), [
+    { name: "al", roles: [] },
+    { name: "zoë", roles: ["empty"] },
+  ]);
+  assert.deepEqual(await auth.status(), { enabled: false, revision: 6 });
+});
+
+test("a permission for the same keys replaces the earlier one, and only a whole one can be revoked", async (t) => {
+  const { auth } = await open(t);
+  await auth.addRole({ name: "r", permissions: [{ access: "read", target: { prefix: "a" } }] });
+  await auth.grantPermission("r", { access: "write", target: { start: "a", end: "b" } });
+  assert.deepEqual((await auth.roles())[0]!.permissions, [{ access: "write", target: { prefix: "a" } }]);
+  await assert.rejects(auth.revokePermission("r", "a"), { code: "NOT_FOUND", details: { what: "permission", id: "r" } });
+  await auth.revokePermission("r", { prefix: "a" });
+  assert.deepEqual((await auth.roles())[0]!.permissions, []);
+});
+
+test("a change that is refused names the user or the role, and changes nothing", async (t) => {
+  const { auth } = await open(t);
+  await auth.addUser({ name: "u" });
+  await assert.rejects(auth.addUser({ name: "u" }), { code: "ALREADY_EXISTS", details: { what: "user", id: "u" } });
+  await assert.rejects(auth.addUser({ name: "v", roles: ["r"] }), { code: "NOT_FOUND", details: { what: "role", id: "r" } });
+  await assert.rejects(auth.grantRole("v", "root"), { code: "NOT_FOUND", details: { what: "user", id: "v" } });
+  await assert.rejects(auth.revokeRole("u", "root"), { code: "REFUSED" });
+  assert.equal((await auth.status()).revision, 2);
+});
+
+test("arguments that make no sense are refused, and no error shows a password", async (t) => {
+  const { auth } = await open(t);
+  await auth.addRole({ name: "r" });
+  const password = "hunter2".repeat(11);
+  for (const call of [
+    auth.addUser({ name: "" }),
+    auth.addUser({ name: "x".repeat(257) }),
+    auth.addUser({ name: "u", password: "" }),
+    auth.addUser({ name: "u", password }),
+    auth.addUser({ name: "u", roles: "r" as never }),
+    auth.addUser(undefined as never),
+    auth.addRole(undefined as never),
+    auth.grantPermission("r", undefined as never),
+    auth.grantPermission("r", { access: "all" as never, target: "a" }),
+    auth.grantPermission("r", { access: "read", target: { start: "b", end: "a" } }),
+    auth.grantPermission("r", { access: "read", target: { start: "b", end: "" } }),
+    auth.grantPermission("r", { access: "read", target: { start: "b", end: "\0" } }),
+  ].map((rejected) => assert.rejects(rejected, { code: "INVALID_ARGUMENT", message: /^(?!.*hunter2)/ })))
+    await call;
+});
+
+test("auth needs a root to be enabled, and keeps it while it is on", async (t) => {
+  const { auth } = await open(t);
+  await assert.rejects(auth.enable(), { code: "REFUSED", message: /no user "root"/ });
+  await auth.addUser({ name: "root" });
+  await assert.rejects(auth.enable(), { code: "REFUSED", message: /does not have the role/ });
+  await auth.grantRole("root", "root");
+  await auth.enable();
+  for (const call of [() => auth.deleteUser("root"), () => auth.deleteRole("root"), () => auth.revokeRole("root", "root")])
+    await assert.rejects(call, { code: "REFUSED", message: /must stay/ });
+  assert.deepEqual(await auth.status(), { enabled: true, revision: 3 });
+  await auth.disable();
+  await auth.deleteUser("root");
+});

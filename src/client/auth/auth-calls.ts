@@ -1,0 +1,191 @@
+/** The calls on users and roles. Each change becomes one command. */
+import { isUtf8 } from "node:buffer";
+import { bytesOfMapKey, equalBytes, mapKey, prefixEnd } from "../../core/bytes.ts";
+import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
+import { isAccountName } from "../../core/kv/accounts/caller.ts";
+import { isGrant, type Grant } from "../../core/kv/accounts/grants.ts";
+import { KEY_BYTES_MAX, NAME_LENGTH_MAX, ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../../core/kv/limits.ts";
+import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
+import { invalidArgument } from "../../errors.ts";
+import type { FromNode } from "../../node/context/boundary.ts";
+import type { Auth, AuthStatus, NewUser, Permission, Role, User } from "../auth.ts";
+import { namingAccount } from "../calls/account-errors.ts";
+import { toInterval, toKey } from "../calls/arguments.ts";
+import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/call-context.ts";
+import { checkChoice, checkOptions, describeValue, isKey } from "../checks.ts";
+import type { CallOptions, Key, Target } from "../kv.ts";
+import { hashPassword } from "./passwords.ts";
+
+const KNOWN_USER: ReadonlySet<string> = new Set(["name", "password", "roles"]);
+const KNOWN_ROLE: ReadonlySet<string> = new Set(["name", "permissions"]);
+const KNOWN_PERMISSION: ReadonlySet<string> = new Set(["access", "target"]);
+
+/** Sends one change. Rejects with UNSUPPORTED while the cluster has an earlier feature level. */
+export function changeAccounts(context: SenderContext, change: AccountChange, call: CommandCall): Promise<void> {
+  const send = (timeoutMs: number): Promise<void> =>
+    context.command({ ...call, timeoutMs, explain: (error) => namingAccount(error, change) }, (batch) =>
+      batch.changeAccounts(change),
+    );
+  return context.calls.featureLevel < ACCOUNTS_LEVEL ? context.atLevel(ACCOUNTS_LEVEL, call, send) : send(call.timeoutMs);
+}
+
+/** The interface Auth describes the methods. */
+export class AuthCalls implements Auth {
+  readonly #context: SenderContext;
+
+  constructor(context: SenderContext) {
+    this.#context = context;
+  }
+
+  enable(options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({ kind: "enable" }));
+  }
+
+  disable(options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({ kind: "disable" }));
+  }
+
+  async status(options?: CallOptions): Promise<AuthStatus> {
+    const { isEnabled, revision } = await this.#list("none", options);
+    return { enabled: isEnabled, revision };
+  }
+
+  addUser(user: NewUser, options?: CallOptions): Promise<void> {
+    return this.#change(options, async () => {
+      checkOptions(user ?? null, KNOWN_USER, "user");
+      const name = checkAccountName(user.name, "name");
+      const roles = listOf(user.roles, "roles", USER_ROLES_MAX).map((role) => checkAccountName(role, "roles"));
+      return { kind: "addUser", user: name, roles, hash: user.password === undefined ? undefined : await hashOf(user.password) };
+    });
+  }
+
+  changePassword(name: string, password: string, options?: CallOptions): Promise<void> {
+    return this.#change(options, async () => ({
+      kind: "changePassword",
+      user: checkAccountName(name, "name"),
+      hash: await hashOf(password),
+    }));
+  }
+
+  deleteUser(name: string, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({ kind: "deleteUser", user: checkAccountName(name, "name") }));
+  }
+
+  async users(options?: CallOptions): Promise<readonly User[]> {
+    const { texts } = await this.#list("users", options);
+    const users = texts.map((text) => JSON.parse(text) as { readonly user: string; readonly roles: readonly string[] });
+    return users.map(({ user, roles }) => ({ name: user, roles })).toSorted(byName);
+  }
+
+  grantRole(name: string, role: string, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({ kind: "grantRole", ...userAndRole(name, role) }));
+  }
+
+  revokeRole(name: string, role: string, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({ kind: "revokeRole", ...userAndRole(name, role) }));
+  }
+
+  addRole(role: Parameters<Auth["addRole"]>[0], options?: CallOptions): Promise<void> {
+    return this.#change(options, () => {
+      checkOptions(role ?? null, KNOWN_ROLE, "role");
+      const grants = listOf(role.permissions, "permissions", ROLE_GRANTS_MAX).map(grantOf);
+      return { kind: "addRole", role: checkAccountName(role.name, "name"), grants };
+    });
+  }
+
+  deleteRole(name: string, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({ kind: "deleteRole", role: checkAccountName(name, "name") }));
+  }
+
+  async roles(options?: CallOptions): Promise<readonly Role[]> {
+    const { texts } = await this.#list("roles", options);
+    const roles = texts.map((text) => JSON.parse(text) as { readonly role: string; readonly grants: readonly Grant[] });
+    return roles.map(({ role, grants }) => ({ name: role, permissions: grants.map(permissionOf) })).toSorted(byName);
+  }
+
+  grantPermission(role: string, permission: Permission, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => ({
+      kind: "grantPermission",
+      role: checkAccountName(role, "role"),
+      grant: grantOf(permission),
+    }));
+  }
+
+  revokePermission(role: string, target: Target, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => {
+      const [, key, end] = grantOf({ access: "read", target });
+      return { kind: "revokePermission", role: checkAccountName(role, "role"), key, end };
+    });
+  }
+
+  /** `make` checks the arguments. Changes that need no hash leave in the order of their calls. */
+  async #change(options: CallOptions | undefined, make: () => AccountChange | Promise<AccountChange>): Promise<void> {
+    const call = this.#call(options);
+    const made = make();
+    const change = made instanceof Promise ? await made : made;
+    // The signal may have aborted while the password was hashed.
+    this.#context.timeout(call.timeoutMs, call.signal);
+    await changeAccounts(this.#context, change, call);
+  }
+
+  #list(list: "none" | "users" | "roles", options: CallOptions | undefined): Promise<FromNode & { readonly kind: "accounts" }> {
+    const { signal, timeoutMs } = this.#call(options);
+    const { call, reply } = this.#context.calls.accounts(list, timeoutMs);
+    return this.#context.cancellable(signal, call, reply);
+  }
+
+  #call(options: CallOptions = {}): CommandCall {
+    checkOptions(options, CALL_OPTIONS, "options");
+    return { signal: options.signal, timeoutMs: this.#context.timeout(options.timeoutMs, options.signal) };
+  }
+}
+
+/** Returns the name, or throws INVALID_ARGUMENT. */
+export function checkAccountName(name: unknown, argument: string): string {
+  if (isAccountName(name)) return name;
+  throw invalidArgument(argument, `a name is a text of 1 to ${NAME_LENGTH_MAX} characters, not ${describeValue(name)}`);
+}
+
+function userAndRole(user: string, role: string): { readonly user: string; readonly role: string } {
+  return { user: checkAccountName(user, "name"), role: checkAccountName(role, "role") };
+}
+
+function hashOf(password: unknown): Promise<string> {
+  // The error must not show the password.
+  if (typeof password !== "string" || password === "") throw invalidArgument("password", "it must be a text that is not empty");
+  return hashPassword(password);
+}
+
+function listOf<T>(list: readonly T[] | undefined, argument: string, lengthMax: number): readonly T[] {
+  if (list === undefined) return [];
+  if (Array.isArray(list) && list.length <= lengthMax) return [...(list as readonly T[])];
+  throw invalidArgument(argument, `it must be an array of at most ${lengthMax} elements`);
+}
+
+function byName(one: { readonly name: string }, other: { readonly name: string }): number {
+  return one.name < other.name ? -1 : 1;
+}
+
+function grantOf(permission: Permission): Grant {
+  checkOptions(permission ?? null, KNOWN_PERMISSION, "permission");
+  const { access, target } = permission;
+  checkChoice(access ?? "", "access", ["read", "write", "readwrite"]);
+  if (isKey(target)) return [access, mapKey(toKey(target)), ""];
+  const { start, end } = toInterval(target);
+  const grant = [access, mapKey(start) || "\0", end === undefined ? "\0" : mapKey(end)];
+  // In a grant, the ends "" and "\0" have other meanings.
+  if (isGrant(grant) && (end === undefined || grant[1] < grant[2])) return grant;
+  throw invalidArgument("target", `a range must end behind its start, and its bounds have at most ${KEY_BYTES_MAX} bytes`);
+}
+
+function permissionOf([access, key, end]: Grant): Permission {
+  const start = bytesOfMapKey(key);
+  if (end === "") return { access, target: shown(start) };
+  if (end === "\0") return { access, target: key === "\0" ? { all: true } : { start: shown(start) } };
+  const isPrefix = equalBytes(prefixEnd(start) ?? start, bytesOfMapKey(end));
+  return { access, target: isPrefix ? { prefix: shown(start) } : { start: shown(start), end: shown(bytesOfMapKey(end)) } };
+}
+
+function shown(key: Uint8Array): Key {
+  return isUtf8(key) ? Buffer.from(key).toString() : key;
+}

@@ -1,0 +1,183 @@
+/**
+ * Sends calls to the node as those of one caller. Writes carry the caller through the log. Every other
+ * call is judged before it leaves, and a read once more when its answer is there.
+ */
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Need } from "../../core/kv/accounts/judge.ts";
+import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts";
+import { asEngineError, EngineError } from "../../errors.ts";
+import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
+import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
+import { isHeldCall } from "../../node/context/call-table.ts";
+import { failure } from "../caller-stack.ts";
+import { accountError } from "../calls/account-errors.ts";
+import { EngineContext } from "../calls/call-context.ts";
+import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "../calls/call-sender.ts";
+import type { Calls } from "../calls/calls.ts";
+import type { WatchRights } from "../watches/judged-watch.ts";
+import { mustCatchUpFor, needsOfAnswer, needsOfCall } from "./call-needs.ts";
+import type { Gate } from "./gate.ts";
+
+/** Returns the context in which an engine's calls are the caller's. */
+export function userContext(own: EngineContext, gate: Gate, caller: Caller): EngineContext<UserCalls> {
+  return new EngineContext({ calls: new UserCalls(own, gate, caller), clock: own.clock, settings: own.settings });
+}
+
+export class UserCalls extends CallSender implements WatchRights {
+  readonly caller: Caller;
+  readonly #calls: Calls;
+  readonly #clock: Clock;
+  readonly #gate: Gate;
+  /** The questions that wait at the gate. */
+  readonly #waiting = new Set<CallId>();
+  /** Writes and the pieces of a backup must stay in order. This settles when all that wait have left. */
+  #lastOrdered: Promise<unknown> | undefined;
+  readonly #ends = new Set<(error: EngineError) => void>();
+  #isClosed = false;
+
+  constructor({ calls, clock }: EngineContext, gate: Gate, caller: Caller) {
+    super();
+    this.caller = caller;
+    this.#calls = calls;
+    this.#clock = clock;
+    this.#gate = gate;
+  }
+
+  get featureLevel(): number {
+    return this.#calls.featureLevel;
+  }
+
+  set featureLevel(level: number) {
+    this.#calls.featureLevel = level;
+  }
+
+  writes(timeoutMs: number, isUrgent?: boolean): CommandBatch {
+    this.#checkOpen();
+    return this.#calls.writes(timeoutMs, isUrgent);
+  }
+
+  wrote(waiter: WriteWaiter): void {
+    this.#calls.wrote(waiter, this.caller);
+  }
+
+  read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
+    this.#checkOpen();
+    const where = new Uint8Array(key);
+    const needs: readonly Need[] = [{ kind: "read", where }];
+    const judged: ReadWaiter = {
+      take: (answer, revision) => {
+        const refusal = this.#gate.refusal(this.caller, needs);
+        if (refusal === undefined) waiter.take(answer, revision);
+        else waiter.reject(refusal);
+      },
+      reject: (error) => waiter.reject(error),
+    };
+    if (this.allows(needs)) return this.#calls.read(where, options, judged);
+    this.#admitWithin(options.timeoutMs, needs, false)
+      .then(() => this.#calls.read(where, options, judged))
+      .catch((error: unknown) => waiter.reject(asEngineError(error)));
+  }
+
+  ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
+    this.#checkOpen();
+    const call = this.#calls.newId();
+    const asked = question(call);
+    const needs = needsOfCall(asked);
+    const message = asked.kind === "write" ? { ...asked, record: withCaller(asked.record, asked.commands, this.caller) } : asked;
+    const send = (): Asked<K>["reply"] => {
+      const { reply } = this.#calls.askAs<K>(call, timeoutMs, () => message, isWrite);
+      return isWrite ? reply : reply.then((answer) => this.#judged(message, needs, answer));
+    };
+    const mustCatchUp = mustCatchUpFor(message);
+    const isOrdered = message.kind === "backup" || message.kind === "write";
+    const before = isOrdered ? this.#lastOrdered : undefined;
+    if (before === undefined && !mustCatchUp && this.allows(needs)) return { call, reply: send() };
+    this.#waiting.add(call);
+    const own = this.#admitWithin(timeoutMs, needs, mustCatchUp);
+    const admitted = before === undefined ? own : Promise.all([before, own]);
+    const reply = new Promise<Awaited<Asked<K>["reply"]>>((resolve) => {
+      const sent = admitted
+        .then(() => {
+          if (this.#waiting.has(call)) resolve(send());
+        })
+        .catch((error: unknown) => {
+          if (this.#waiting.has(call)) resolve(failure(asEngineError(error)));
+        })
+        .finally(() => {
+          this.#waiting.delete(call);
+          if (this.#waiting.size === 0) this.#lastOrdered = undefined;
+        });
+      if (isOrdered) this.#lastOrdered = Promise.all([before, sent]);
+    });
+    return { call, reply };
+  }
+
+  #judged<T extends FromNode>(message: ToNode, needs: readonly Need[], answer: T): T {
+    if (this.#gate.isOpenTo(this.caller)) return answer;
+    const refusal = this.#gate.refusal(this.caller, needs);
+    // The error must not name a key that only the answer has.
+    const denied = refusal ?? (this.#gate.refusal(this.caller, needsOfAnswer(answer)) && accountError("readDenied"));
+    if (denied === undefined) return answer;
+    if (isHeldCall(message) && "call" in message) this.tell({ kind: "cancel", call: message.call });
+    throw denied;
+  }
+
+  #admitWithin(timeoutMs: number, needs: readonly Need[], mustCatchUp: boolean): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const timer = this.#clock.setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
+        const details = { timeoutMs, waitedFor: "leader" } as const;
+        reject(new EngineError("TIMEOUT", `no leader has confirmed the user's rights within ${timeoutMs} ms`, details));
+      });
+      void this.#gate
+        .admit(this.caller, needs, mustCatchUp)
+        .then(resolve, reject)
+        .finally(() => timer.cancel());
+    });
+  }
+
+  tell(message: ToNode): void {
+    this.#calls.tell(message);
+  }
+
+  cancel(call: CallId): void {
+    this.#waiting.delete(call);
+    this.#calls.cancel(call);
+  }
+
+  allows(needs: readonly Need[]): boolean {
+    return !this.#isClosed && this.#gate.allows(this.caller, needs);
+  }
+
+  async admit(needs: readonly Need[]): Promise<void> {
+    await this.#gate.admit(this.caller, needs);
+    this.#checkOpen();
+  }
+
+  hold(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void {
+    const release = (): void => {
+      this.#ends.delete(end);
+      releaseAtGate();
+    };
+    const end = (error: EngineError): void => {
+      release();
+      onEnd(error);
+    };
+    const releaseAtGate = this.#gate.hold(this.caller, needs, end);
+    this.#ends.add(end);
+    return release;
+  }
+
+  /** Ends the watches, and refuses later calls. Calls under way go on. */
+  close(): void {
+    this.#isClosed = true;
+    for (const end of this.#ends) end(userClosedError());
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw userClosedError();
+  }
+}
+
+function userClosedError(): EngineError {
+  return new EngineError("CLOSED", "the user's client is closed", {});
+}

@@ -1,0 +1,97 @@
+/** The errors of calls that are denied, and of changes of users and roles that are refused. */
+import type { KeyInterval } from "../../core/bytes.ts";
+import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
+import { refusalOfDenial, type Denial } from "../../core/kv/accounts/judge.ts";
+import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../../core/kv/limits.ts";
+import type { RefusalCode } from "../../core/kv/refusals.ts";
+import { EngineError } from "../../errors.ts";
+
+/** The reasons in the details of errors. Servers choose etcd's errors by them. */
+export const AUTH_REASONS = {
+  noUser: "auth is on, and nobody has logged in",
+  badToken: "the token is not valid, or not any more",
+  authDisabled: "auth is off",
+  roleNotGranted: "the user does not have the role",
+  rootMissing: 'there is no user "root"',
+  rootRoleMissing: 'the user "root" does not have the role "root"',
+  rootNeeded: 'while auth is on, the user "root" and its role "root" must stay',
+} as const;
+
+const ACCOUNTS_FULL = `there can be ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, and ${ROLES_MAX} roles with \
+${ROLE_GRANTS_MAX} permissions each, in ${ACCOUNTS_BYTES_MAX} bytes together`;
+/** An error shows so many bytes of a key. */
+const TARGET_BYTES_MAX = 256;
+
+export type AccountRefusal =
+  | keyof typeof AUTH_REASONS
+  | `${"read" | "write" | "admin"}Denied`
+  | `${"user" | "role" | "permission"}NotFound`
+  | `${"user" | "role"}Exists`
+  | "accountsFull";
+
+const ERRORS: Readonly<Record<AccountRefusal, (name?: string) => EngineError>> = {
+  noUser: () => unauthenticated(AUTH_REASONS.noUser),
+  badToken: () => unauthenticated(AUTH_REASONS.badToken),
+  readDenied: (target) => denied("read", target),
+  writeDenied: (target) => denied("write", target),
+  adminDenied: () => denied("admin", undefined),
+  userNotFound: (id = "") => new EngineError("NOT_FOUND", `there is no user "${id}"`, { what: "user", id }),
+  roleNotFound: (id = "") => new EngineError("NOT_FOUND", `there is no role "${id}"`, { what: "role", id }),
+  permissionNotFound: (id = "") =>
+    new EngineError("NOT_FOUND", `the role "${id}" has no permission for just these keys`, { what: "permission", id }),
+  userExists: (id = "") => new EngineError("ALREADY_EXISTS", `there is a user "${id}" already`, { what: "user", id }),
+  roleExists: (id = "") => new EngineError("ALREADY_EXISTS", `there is a role "${id}" already`, { what: "role", id }),
+  authDisabled: () => refused(AUTH_REASONS.authDisabled),
+  roleNotGranted: () => refused(AUTH_REASONS.roleNotGranted),
+  rootMissing: () => refused(AUTH_REASONS.rootMissing),
+  rootRoleMissing: () => refused(AUTH_REASONS.rootRoleMissing),
+  rootNeeded: () => refused(AUTH_REASONS.rootNeeded),
+  accountsFull: () => refused(ACCOUNTS_FULL),
+};
+
+export function isAccountRefusal(code: RefusalCode): code is AccountRefusal {
+  return code in ERRORS;
+}
+
+/** `name` is that of the key, the user or the role, if it is known. */
+export function accountError(code: AccountRefusal, name?: string): EngineError {
+  return ERRORS[code](name);
+}
+
+export function denialError(denial: Denial): EngineError {
+  const target = "need" in denial && "where" in denial.need ? describeKeys(denial.need.where) : undefined;
+  return accountError(refusalOfDenial(denial) as AccountRefusal, target);
+}
+
+/** Adds the name of the user or the role to an error. Members refuse without naming it. */
+export function namingAccount(error: EngineError, change: AccountChange): EngineError {
+  const exists = EngineError.is(error, "ALREADY_EXISTS");
+  if (!exists && !EngineError.is(error, "NOT_FOUND")) return error;
+  const user = "user" in change ? change.user : "";
+  const role = "role" in change ? change.role : "roles" in change ? change.roles.join('" or "') : "";
+  const { what } = error.details;
+  if (what === "user") return accountError(exists ? "userExists" : "userNotFound", user);
+  return accountError(what === "permission" ? "permissionNotFound" : exists ? "roleExists" : "roleNotFound", role);
+}
+
+/** Returns a key or an interval for people. Long keys are cut. */
+export function describeKeys(where: Uint8Array | KeyInterval): string {
+  if ("length" in where) return Buffer.from(where.subarray(0, TARGET_BYTES_MAX)).toString();
+  const { start, end } = where;
+  const isOneKey = end?.length === start.length + 1 && end.at(-1) === 0 && Buffer.compare(start, end.subarray(0, -1)) === 0;
+  return isOneKey ? describeKeys(start) : `[${describeKeys(start)}, ${end === undefined ? "" : describeKeys(end)})`;
+}
+
+function unauthenticated(reason: string): EngineError {
+  return new EngineError("UNAUTHENTICATED", reason, { reason });
+}
+
+function refused(reason: string): EngineError {
+  return new EngineError("REFUSED", reason, { reason });
+}
+
+function denied(access: "read" | "write" | "admin", target: string | undefined): EngineError {
+  if (access === "admin") return new EngineError("PERMISSION_DENIED", 'the call needs the role "root"', { access });
+  const message = `no role of the user allows to ${access} ${target ?? "all keys of this call, and those of its lease"}`;
+  return new EngineError("PERMISSION_DENIED", message, target === undefined ? { access } : { access, target });
+}

@@ -1,0 +1,181 @@
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+import { Engine, type Client } from "../../index.ts";
+import { createTestCluster, type TestCluster } from "../../testing/test-cluster.ts";
+import { STALE_MS_MAX } from "../auth/gate.ts";
+import { abortOf } from "../test/waiting.ts";
+import { internalsOf } from "./engine-internals.ts";
+
+const DENIED = { code: "PERMISSION_DENIED", mayHaveApplied: false };
+
+/** Adds the user u, who may read "r/", write "w/", and do both with "rw/". */
+async function addUser({ auth }: Client): Promise<void> {
+  const permissions = [
+    { access: "read", target: { prefix: "r/" } },
+    { access: "write", target: { prefix: "w/" } },
+    { access: "readwrite", target: { prefix: "rw/" } },
+  ] as const;
+  await auth.addRole({ name: "team", permissions });
+  await auth.addUser({ name: "u", roles: ["team"] });
+}
+
+async function open(t: TestContext): Promise<{ readonly engine: Engine; readonly user: Client }> {
+  const engine = await Engine.open({ dataDir: "memory:" });
+  t.after(() => engine.close());
+  await addUser(engine);
+  return { engine, user: engine.as("u") };
+}
+
+async function openCluster(t: TestContext): Promise<TestCluster> {
+  const cluster = await createTestCluster({ seed: 15 });
+  t.after(() => cluster.close());
+  await addUser(await cluster.leader());
+  return cluster;
+}
+
+async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
+  const elements = [];
+  for await (const element of source) elements.push(element);
+  return elements;
+}
+
+test("a user's client reads and writes only what its roles allow, although auth is off", async (t) => {
+  const { engine, user } = await open(t);
+  await Promise.all([engine.put("r/a", "1"), engine.put("secret", "2"), user.put("w/a", "3"), user.increment("rw/n")]);
+  assert.equal((await user.get("r/a", { consistency: "eventual" }))?.text(), "1");
+  assert.equal((await all(user.scan({ prefix: "r/" }))).length, 1);
+  await assert.rejects(user.get("secret"), { ...DENIED, details: { access: "read", target: "secret" } });
+  const calls = [
+    user.get("w/a", { consistency: "eventual" }),
+    user.get("secret", { revision: 3 }),
+    user.getMany(["r/a", "secret"]),
+    user.range({ start: "r/", end: "rw0" }),
+    user.count({ all: true }),
+    all(user.scan({ prefix: "s" })),
+    all(user.watch("secret", { initial: true })),
+    user.view({ prefix: "s" }),
+    user.put("r/a", "x"),
+    user.put("w/a", "x", { prevKv: true }),
+    user.delete({ prefix: "w" }),
+    user.compareAndSwap("w/a", "3", "x"),
+    user.increment("w/a"),
+    user.txn({ success: [{ get: "secret" }] }),
+    user.txn({ success: [{ put: "rw/a", value: "x" }], failure: [{ txn: { success: [{ delete: "secret" }] } }] }),
+    user.lock("w/lock"),
+    user.leases.list(),
+    user.maintenance.compact(2),
+    user.maintenance.hash(),
+    all(user.maintenance.backup()),
+    user.cluster.finishUpgrade(),
+    user.auth.users(),
+    user.auth.grantRole("u", "root"),
+    engine.as("nobody").get("r/a"),
+  ];
+  await Promise.all(calls.map((call, at) => assert.rejects(call, DENIED, `call ${at}`)));
+  assert.equal((await user.maintenance.status()).revision, 5);
+});
+
+test("a write is judged by the rights at its place in the log", async (t) => {
+  const { engine, user } = await open(t);
+  const [before, , after] = [user.put("w/a", "1"), engine.auth.revokeRole("u", "team"), user.put("w/a", "2")];
+  await Promise.all([before, assert.rejects(after, DENIED)]);
+  assert.equal((await engine.get("w/a"))?.text(), "1");
+});
+
+test("a watch gets the write that follows it at once, and ends before the first event behind a revocation", async (t) => {
+  const { engine, user } = await open(t);
+  const events = user.watch({ prefix: "r/" })[Symbol.asyncIterator]();
+  await engine.put("r/a", "1");
+  assert.equal((await events.next()).value?.kind, "events");
+  const next = assert.rejects(events.next(), DENIED);
+  await Promise.all([engine.auth.grantPermission("team", { access: "write", target: { prefix: "r/" } }), engine.put("r/a", "2")]);
+  await next;
+});
+
+test("a lease is judged by all of its keys, also when it has many", async (t) => {
+  const { engine, user } = await open(t);
+  const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
+  await Promise.all(Array.from({ length: 3_000 }, (_, at) => user.put(`rw/${at}`, "", { lease })));
+  await lease.renew();
+  await engine.put("secret", "", { lease });
+  await assert.rejects(user.put("rw/a", "", { lease }), DENIED);
+  await assert.rejects(user.leases.renew(lease.id), DENIED);
+  await assert.rejects(user.leases.revoke(lease.id), DENIED);
+  await assert.rejects(user.leases.get(lease.id, { keys: true }), { ...DENIED, message: /^(?!.*secret)/ });
+  await engine.delete("secret");
+  await user.leases.revoke(lease.id);
+});
+
+test("a holder loses its lock and its lease with its right, and keeps its other leases", async (t) => {
+  const cluster = await openCluster(t);
+  const engine = cluster.engine("n2");
+  const user = engine.as("u");
+  const [lost, kept] = await Promise.all([user.lease({ ttlMs: 3_000 }), user.lease({ ttlMs: 3_000 })]);
+  await Promise.all([user.put("rw/a", "", { lease: lost }), user.put("w/a", "", { lease: kept })]);
+  const lock = await user.lock("rw/lock");
+  await engine.auth.revokePermission("team", { prefix: "rw/" });
+  await cluster.clock.advance(15_000);
+  assert.deepEqual([lock.signal.aborted, lost.signal.aborted, kept.signal.aborted], [true, true, false]);
+  assert.equal(await engine.count({ prefix: "rw/" }), 0);
+});
+
+test("closing a user's client ends what it made, and nothing else", async (t) => {
+  const { engine, user } = await open(t);
+  const [lock, lease] = await Promise.all([user.lock("rw/lock"), user.lease({ ttlMs: 60_000 })]);
+  const watched = assert.rejects(all(user.watch("r/a")), { code: "CLOSED" });
+  await user.close();
+  await Promise.all([watched, abortOf(lock.signal), abortOf(lease.signal)]);
+  await assert.rejects(user.get("r/a"), { code: "CLOSED" });
+  assert.equal(await engine.as("u").count({ prefix: "rw/" }), 0);
+});
+
+test("a right that was granted through another member holds at once", async (t) => {
+  const cluster = await openCluster(t);
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find((engine) => !engine.isLeader())!;
+  await follower.as("u").get("r/a");
+  cluster.link(leader.name, follower.name, { delayMs: 300 });
+  await leader.auth.grantPermission("team", { access: "read", target: "new" });
+  await follower.as("u").get("new", { consistency: "eventual" });
+});
+
+test("a member without a majority refuses users after ten seconds, and serves its application", async (t) => {
+  const cluster = await openCluster(t);
+  const engine = cluster.engine("n3");
+  const read = (): Promise<unknown> => engine.as("u").get("r/a", { consistency: "eventual" });
+  await read();
+  const watch = engine.as("u").watch("r/a");
+  await watch.ready();
+  cluster.partition(["n1", "n2"], ["n3"]);
+  await cluster.clock.advance(STALE_MS_MAX - 1_500);
+  await read();
+  await cluster.clock.advance(1_600);
+  await assert.rejects(watch.requestProgress(), { code: "UNAVAILABLE" });
+  await assert.rejects(read(), { code: "UNAVAILABLE" });
+  await engine.get("r/a", { consistency: "eventual" });
+  await cluster.settle();
+  await read();
+});
+
+test("a restart and a restored backup keep users, roles and authors", async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const first = await Engine.open({ dataDir: join(directory, "first") });
+  await addUser(first);
+  await Promise.all([first.as("u").put("w/a", "1"), first.put("w/a", "2")]);
+  await Engine.restore({ from: first.maintenance.backup(), dataDir: join(directory, "second") });
+  await first.close();
+  for (const name of ["first", "second"]) {
+    const engine = await Engine.open({ dataDir: join(directory, name) });
+    try {
+      await engine.as("u").get("r/a");
+      await assert.rejects(engine.as("u").get("w/a"), DENIED);
+      assert.deepEqual((await internalsOf(engine)!.context.calls.authors([2, 3], 1_000).reply).authors, ["u", ""]);
+    } finally {
+      await engine.close();
+    }
+  }
+});

@@ -1,0 +1,63 @@
+/**
+ * Puts together a client that has only the rights of one caller. It is made of the engine's own parts,
+ * which send their calls through UserCalls. It holds nothing until it is used, so it can be made for
+ * each request and needs no closing.
+ */
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import { AuthCalls } from "../auth/auth-calls.ts";
+import { userContext } from "../auth/user-calls.ts";
+import type { Client, Primitives } from "../client.ts";
+import { ClusterCalls } from "../cluster/cluster-calls.ts";
+import { LocalMaintenance } from "../cluster/maintenance.ts";
+import { LocalReads } from "../data/reads.ts";
+import { LocalTransactions } from "../data/transactions.ts";
+import { LocalWrites } from "../data/writes.ts";
+import { LocalLeases } from "../leases/leases.ts";
+import { Ending } from "../recipes/ending.ts";
+import { closedError } from "../recipes/failures.ts";
+import { addRecipes } from "../recipes/recipes.ts";
+import type { Engine } from "../engine.ts";
+import { internalsOf } from "./engine-internals.ts";
+
+export function createUserClient(engine: Engine, caller: Caller): Client {
+  const { context: own, gate, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
+  const context = userContext(own, gate, caller);
+  const { calls } = context;
+  // Without shared memory, every read goes to the node, and so comes in order with changes of rights.
+  const reads = new LocalReads(context, undefined);
+  const writes = new LocalWrites(context);
+  const transactions = new LocalTransactions(context);
+  const leases = new LocalLeases(context, parent.host.random, heldLeases, caller);
+  const ending = new Ending();
+  const close = async (): Promise<void> => {
+    const recipesClosed = scope.close();
+    if (!scope.isEmpty) await recipesClosed;
+    calls.close();
+    ending.end(() => closedError("the user's client"));
+  };
+  const client: Primitives = {
+    get: (key, options) => reads.get(key, options),
+    getMany: (keys, options) => reads.getMany(keys, options),
+    range: reads.range.bind(reads),
+    count: (range, options) => reads.count(range, options),
+    scan: reads.scan.bind(reads),
+    put: writes.put.bind(writes),
+    delete: (target, options) => writes.delete(target, options),
+    compareAndSwap: writes.compareAndSwap.bind(writes),
+    increment: (key, by, options) => writes.increment(key, by, options),
+    txn: transactions.txn.bind(transactions) as Primitives["txn"],
+    watch: (target, options) => watches.watch(target, options, calls),
+    lease: async (options) => ending.abandons(await leases.lease(options)),
+    leases,
+    auth: new AuthCalls(context),
+    maintenance: new LocalMaintenance(context, status),
+    cluster: new ClusterCalls(context, () => status.members.value, parent.host.random),
+    // Every user may see the members.
+    members: (options) => engine.members(options),
+    watchMembers: (options) => engine.watchMembers(options),
+    close,
+    [Symbol.asyncDispose]: close,
+  };
+  const scope = addRecipes(client, parent.host, parent);
+  return client as Client;
+}

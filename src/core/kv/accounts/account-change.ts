@@ -1,0 +1,63 @@
+/** The changes of users and roles. Each is the value of one command, as JSON. */
+import { bytesOfMapKey } from "../../bytes.ts";
+import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
+import { asciiJson, fieldsOf, isListOf, parseJson } from "./ascii-json.ts";
+import { isAccountName } from "./caller.ts";
+import { isBound, isGrant, type Grant } from "./grants.ts";
+
+export type AccountChange =
+  | { readonly kind: "enable" | "disable" }
+  /** A user without a hash has no password. */
+  | { readonly kind: "addUser"; readonly user: string; readonly hash: string | undefined; readonly roles: readonly string[] }
+  | { readonly kind: "changePassword"; readonly user: string; readonly hash: string }
+  | { readonly kind: "deleteUser"; readonly user: string }
+  | { readonly kind: "grantRole" | "revokeRole"; readonly user: string; readonly role: string }
+  | { readonly kind: "addRole"; readonly role: string; readonly grants: readonly Grant[] }
+  | { readonly kind: "deleteRole"; readonly role: string }
+  | { readonly kind: "grantPermission"; readonly role: string; readonly grant: Grant }
+  | { readonly kind: "revokePermission"; readonly role: string; readonly key: string; readonly end: string }
+  /** Tells all members of a simple token of the command's caller. It changes no account. */
+  | { readonly kind: "logIn"; readonly digest: string };
+
+const DIGEST_LENGTH_MAX = 128;
+
+/** Tells whether the text has the form of a bcrypt hash that can be checked. */
+export function isPasswordHash(hash: unknown): hash is string {
+  return typeof hash === "string" && /^\$2[aby]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z\d]{53}$/.test(hash);
+}
+
+export function packAccountChange(change: AccountChange): Uint8Array {
+  return bytesOfMapKey(asciiJson(change));
+}
+
+/** Returns undefined if the bytes are no change. Fields that the change does not have are dropped. */
+export function readAccountChange(bytes: Uint8Array): AccountChange | undefined {
+  const { kind, user, role, hash, roles, grant, grants, key, end, digest } = fieldsOf(parseJson(bytes));
+  switch (kind) {
+    case "enable":
+    case "disable":
+      return { kind };
+    case "addUser":
+      if (!isAccountName(user) || !isListOf(roles, USER_ROLES_MAX, isAccountName)) return undefined;
+      return hash === undefined || isPasswordHash(hash) ? { kind, user, hash, roles } : undefined;
+    case "changePassword":
+      return isAccountName(user) && isPasswordHash(hash) ? { kind, user, hash } : undefined;
+    case "deleteUser":
+      return isAccountName(user) ? { kind, user } : undefined;
+    case "grantRole":
+    case "revokeRole":
+      return isAccountName(user) && isAccountName(role) ? { kind, user, role } : undefined;
+    case "addRole":
+      return isAccountName(role) && isListOf(grants, ROLE_GRANTS_MAX, isGrant) ? { kind, role, grants } : undefined;
+    case "deleteRole":
+      return isAccountName(role) ? { kind, role } : undefined;
+    case "grantPermission":
+      return isAccountName(role) && isGrant(grant) ? { kind, role, grant } : undefined;
+    case "revokePermission":
+      return isAccountName(role) && isBound(key) && isBound(end) ? { kind, role, key, end } : undefined;
+    case "logIn":
+      return typeof digest === "string" && digest.length <= DIGEST_LENGTH_MAX ? { kind, digest } : undefined;
+    default:
+      return undefined;
+  }
+}

@@ -1,0 +1,207 @@
+/**
+ * The users and roles of a cluster, with etcd's rules for changing them. They are a part of the
+ * replicated state. Threads that judge calls have a copy, to which they apply the same changes.
+ * judge.ts decides what a caller may do.
+ */
+import { isCount } from "../../count.ts";
+import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
+import type { RefusalCode } from "../refusals.ts";
+import { isPasswordHash, type AccountChange } from "./account-change.ts";
+import { asciiJson, fieldsOf, isListOf } from "./ascii-json.ts";
+import { isAccountName } from "./caller.ts";
+import { compareGrants, isGrant, KeyCover, type Grant } from "./grants.ts";
+
+/** The name of the first administrator, and of the role that makes one. The role need not exist. */
+export const ROOT = "root";
+
+/** A user. A change makes a new object. */
+export interface UserAccount {
+  readonly name: string;
+  /** A hash of bcrypt. It is undefined for a user without a password. */
+  readonly passwordHash: string | undefined;
+  /** The revision of the accounts that has brought this user, or its present password. */
+  readonly since: number;
+  /** The names are sorted. */
+  readonly roles: readonly string[];
+  /** The user as it stands in a snapshot. */
+  readonly text: string;
+}
+
+/** A role. A change makes a new object. */
+export interface RoleAccount {
+  readonly name: string;
+  /** They are sorted by their keys. */
+  readonly grants: readonly Grant[];
+  readonly read: KeyCover;
+  readonly write: KeyCover;
+  /** The role as it stands in a snapshot. */
+  readonly text: string;
+}
+
+export class Accounts {
+  isEnabled = false;
+  /** etcd's authRevision. Each change adds 1, but enabling does not. */
+  revision = 1;
+  /** The revision at which auth was last disabled. Earlier tokens are bad. */
+  tokensFrom = 1;
+  readonly #users = new Map<string, UserAccount>();
+  readonly #roles = new Map<string, RoleAccount>();
+  #bytes = 0;
+
+  /** Rises with every change, with enabling too. */
+  get version(): number {
+    return 2 * this.revision + (this.isEnabled ? 1 : 0);
+  }
+
+  user(name: string): UserAccount | undefined {
+    return this.#users.get(name);
+  }
+
+  role(name: string): RoleAccount | undefined {
+    return this.#roles.get(name);
+  }
+
+  /** Returns the users in the order in which they were added. */
+  users(): IterableIterator<UserAccount> {
+    return this.#users.values();
+  }
+
+  roles(): IterableIterator<RoleAccount> {
+    return this.#roles.values();
+  }
+
+  /** Applies a change. Returns why it is refused, and then nothing has changed. */
+  apply(change: AccountChange): RefusalCode | undefined {
+    if (change.kind === "logIn") return this.isEnabled ? undefined : "authDisabled";
+    if (change.kind === "enable") return this.#enable();
+    if (change.kind === "disable" && !this.isEnabled) return undefined;
+    const refusal = this.#change(change);
+    if (refusal === undefined) this.revision++;
+    return refusal;
+  }
+
+  #enable(): RefusalCode | undefined {
+    const root = this.#users.get(ROOT);
+    if (root === undefined) return "rootMissing";
+    if (!root.roles.includes(ROOT)) return "rootRoleMissing";
+    this.isEnabled = true;
+    return undefined;
+  }
+
+  #change(change: AccountChange): RefusalCode | undefined {
+    if (this.isEnabled && takesRootAway(change)) return "rootNeeded";
+    if ("user" in change) return this.#changeUser(change);
+    if ("role" in change) return this.#changeRole(change);
+    this.isEnabled = false;
+    this.tokensFrom = this.revision + 1;
+    return undefined;
+  }
+
+  #changeUser(change: AccountChange & { readonly user: string }): RefusalCode | undefined {
+    const user = this.#users.get(change.user);
+    const since = this.revision + 1;
+    if (change.kind === "addUser") {
+      if (user !== undefined) return "userExists";
+      if (!change.roles.every((role) => this.#isGrantable(role))) return "roleNotFound";
+      return this.#setUser({ name: change.user, passwordHash: change.hash, since, roles: change.roles });
+    }
+    if (user === undefined) return "userNotFound";
+    switch (change.kind) {
+      case "changePassword":
+        return this.#setUser({ ...user, passwordHash: change.hash, since });
+      case "grantRole":
+        return this.#isGrantable(change.role) ? this.#setUser({ ...user, roles: [...user.roles, change.role] }) : "roleNotFound";
+      case "revokeRole":
+        return user.roles.includes(change.role) ? this.#revoke(user, change.role) : "roleNotGranted";
+      default:
+        this.#remove(this.#users, user);
+        return undefined;
+    }
+  }
+
+  #changeRole(change: AccountChange & { readonly role: string }): RefusalCode | undefined {
+    const role = this.#roles.get(change.role);
+    if (change.kind === "addRole") return role === undefined ? this.#setRole(change.role, change.grants) : "roleExists";
+    if (role === undefined) return "roleNotFound";
+    switch (change.kind) {
+      case "grantPermission":
+        return this.#setRole(role.name, [...role.grants, change.grant]);
+      case "revokePermission": {
+        const left = role.grants.filter(([, key, end]) => key !== change.key || end !== change.end);
+        return left.length === role.grants.length ? "permissionNotFound" : this.#setRole(role.name, left);
+      }
+      default:
+        this.#remove(this.#roles, role);
+        for (const user of this.#users.values()) if (user.roles.includes(role.name)) this.#revoke(user, role.name);
+        return undefined;
+    }
+  }
+
+  #isGrantable(role: string): boolean {
+    return role === ROOT || this.#roles.has(role);
+  }
+
+  #revoke(user: UserAccount, role: string): RefusalCode | undefined {
+    return this.#setUser({ ...user, roles: user.roles.filter((other) => other !== role) });
+  }
+
+  #setUser({ name, passwordHash, since, roles: given }: Omit<UserAccount, "text">): RefusalCode | undefined {
+    const roles = [...new Set(given)].toSorted();
+    if (roles.length > USER_ROLES_MAX) return "accountsFull";
+    const text = asciiJson({ user: name, hash: passwordHash, since, roles });
+    return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, roles, text });
+  }
+
+  /** Of several grants for the same keys, the last one counts. */
+  #setRole(name: string, given: readonly Grant[]): RefusalCode | undefined {
+    const grants = given
+      .toSorted(compareGrants)
+      .filter((grant, at, sorted) => at + 1 === sorted.length || compareGrants(grant, sorted[at + 1]!) !== 0);
+    if (grants.length > ROLE_GRANTS_MAX) return "accountsFull";
+    const covers = { read: new KeyCover(grants, "read"), write: new KeyCover(grants, "write") };
+    return this.#set(this.#roles, ROLES_MAX, { name, grants, ...covers, text: asciiJson({ role: name, grants }) });
+  }
+
+  #set<T extends UserAccount | RoleAccount>(all: Map<string, T>, countMax: number, account: T): RefusalCode | undefined {
+    const before = all.get(account.name);
+    const bytes = this.#bytes + account.text.length - (before?.text.length ?? 0);
+    if ((before === undefined && all.size >= countMax) || bytes > ACCOUNTS_BYTES_MAX) return "accountsFull";
+    this.#bytes = bytes;
+    all.set(account.name, account);
+    return undefined;
+  }
+
+  #remove(all: Map<string, unknown>, { name, text }: UserAccount | RoleAccount): void {
+    all.delete(name);
+    this.#bytes -= text.length;
+  }
+
+  /** Returns everything as texts of JSON. Accounts that were never changed have none. */
+  copy(): string[] {
+    if (this.revision === 1) return [];
+    const texts = [asciiJson({ revision: this.revision, isEnabled: this.isEnabled, tokensFrom: this.tokensFrom })];
+    for (const { text } of this.#roles.values()) texts.push(text);
+    for (const { text } of this.#users.values()) texts.push(text);
+    return texts;
+  }
+
+  /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
+  restore(parsed: unknown): boolean {
+    const { user, hash, since, roles, role, grants, revision, isEnabled, tokensFrom } = fieldsOf(parsed);
+    if (isAccountName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
+    if (isAccountName(user)) {
+      if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;
+      return isListOf(roles, USER_ROLES_MAX, isAccountName) && !this.#setUser({ name: user, passwordHash: hash, since, roles });
+    }
+    if (!isCount(revision) || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1) return false;
+    Object.assign(this, { revision, isEnabled, tokensFrom });
+    return true;
+  }
+}
+
+/** Tells whether the change would leave the cluster without its first administrator. */
+function takesRootAway(change: AccountChange): boolean {
+  if (change.kind === "deleteUser") return change.user === ROOT;
+  if (change.kind === "deleteRole") return change.role === ROOT;
+  return change.kind === "revokeRole" && change.user === ROOT && change.role === ROOT;
+}

@@ -1,0 +1,107 @@
+/**
+ * Decides whether a caller may do what it asks for. Every way in ends here: a request is first
+ * translated into what it needs, and judge() compares that with the accounts.
+ */
+import type { KeyInterval } from "../../bytes.ts";
+import type { RefusalCode } from "../refusals.ts";
+import { ROOT, type Accounts } from "./accounts.ts";
+import type { Caller } from "./caller.ts";
+import { boundsOf } from "./grants.ts";
+
+/** One thing that a request needs. A request that needs nothing is open without a login. */
+export type Need =
+  | { readonly kind: "read" | "write"; readonly where: Uint8Array | KeyInterval }
+  /** Any user has this, even without a role. */
+  | { readonly kind: "user" }
+  | { readonly kind: "admin" }
+  /** The caller must be this user, or have this role. */
+  | { readonly kind: "self" | "role"; readonly name: string }
+  /**
+   * The caller must have the right to write every key of the lease. Only the machine knows those
+   * keys, and judges them (machine/command-judging.ts). Here any user passes.
+   */
+  | { readonly kind: "lease"; readonly id: string };
+
+export const NEEDS_NOTHING: readonly Need[] = [];
+export const NEEDS_USER: readonly Need[] = [{ kind: "user" }];
+export const NEEDS_ADMIN: readonly Need[] = [{ kind: "admin" }];
+
+/** Why a caller is refused. */
+export type Denial = { readonly code: "noUser" | "badToken" } | { readonly code: "denied"; readonly need: Need };
+
+/** Returns the code under which a command with this denial is refused. */
+export function refusalOfDenial(denial: Denial): RefusalCode {
+  if (denial.code !== "denied") return denial.code;
+  const { kind } = denial.need;
+  return kind === "read" ? "readDenied" : kind === "write" || kind === "lease" ? "writeDenied" : "adminDenied";
+}
+
+const NO_USER: Denial = { code: "noUser" };
+const TOKEN_IS_BAD: Denial = { code: "badToken" };
+const NO_ROLES: readonly string[] = [];
+
+/** Tells whether judge() could refuse this caller anything. */
+export function isJudged(accounts: Accounts, caller: Caller): boolean {
+  return accounts.isEnabled || caller.isAlwaysJudged === true;
+}
+
+/** Returns undefined if the caller has all that is needed. */
+export function judge(accounts: Accounts, caller: Caller, needs: readonly Need[]): Denial | undefined {
+  if (!isJudged(accounts, caller)) return undefined;
+  const { user: name, revision } = caller;
+  const user = caller.roles === undefined ? accounts.user(name) : undefined;
+  if (revision !== undefined && (user === undefined || revision < user.since || revision < accounts.tokensFrom))
+    return TOKEN_IS_BAD;
+  if (name === "" && caller.roles === undefined) return needs.length === 0 ? undefined : NO_USER;
+  const roles = caller.roles ?? user?.roles ?? NO_ROLES;
+  if (caller.withoutRoot !== true && roles.includes(ROOT)) return undefined;
+  for (const need of needs) {
+    if (!isMet(accounts, need, roles, user?.name)) return { code: "denied", need };
+  }
+  return undefined;
+}
+
+function isMet(accounts: Accounts, need: Need, roles: readonly string[], user: string | undefined): boolean {
+  switch (need.kind) {
+    case "read":
+    case "write":
+      return "length" in need.where
+        ? coversKey(accounts, roles, need.kind, need.where)
+        : coversInterval(accounts, roles, need.kind, need.where);
+    case "self":
+      return need.name === user;
+    case "role":
+      return roles.includes(need.name);
+    case "admin":
+      return false;
+    case "user":
+    case "lease":
+      return true;
+  }
+}
+
+function coversKey(accounts: Accounts, roles: readonly string[], access: "read" | "write", key: Uint8Array): boolean {
+  for (const name of roles) {
+    const role = accounts.role(name);
+    if (role !== undefined && (access === "read" ? role.read : role.write).has(key)) return true;
+  }
+  return false;
+}
+
+/**
+ * Permissions that touch are joined, over all roles: [a, b) and [b, c) allow [a, c). An empty
+ * interval is denied, as in etcd.
+ */
+function coversInterval(accounts: Accounts, roles: readonly string[], access: "read" | "write", interval: KeyInterval): boolean {
+  const [start, end] = boundsOf(interval);
+  if (start >= end) return false;
+  // Each round passes the end of at least one permission, so their number bounds the rounds.
+  for (let reached = start, before = ""; reached !== before;) {
+    before = reached;
+    for (const name of roles) {
+      reached = accounts.role(name)?.[access].reach(reached) ?? reached;
+      if (reached >= end) return true;
+    }
+  }
+  return false;
+}

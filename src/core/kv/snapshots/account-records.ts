@@ -1,0 +1,32 @@
+/**
+ * Users, roles, authors and the owners of sessions in the portable stream (snapshots/format.ts).
+ * Each is one record of JSON.
+ */
+import { bytesOfMapKey, type ByteWriter } from "../../bytes.ts";
+import { isCount } from "../../count.ts";
+import { asciiJson, fieldsOf, parseJson } from "../accounts/ascii-json.ts";
+import { isAccountName } from "../accounts/caller.ts";
+import type { SnapshotBasis } from "../state/snapshot-basis.ts";
+import type { RevisionedData } from "../state/state.ts";
+import { TAG_ACCOUNT } from "./format.ts";
+
+/** Yields the texts of all such records. A state in which no user was ever added has none. */
+export function* accountTexts({ accounts, authors, sessions }: SnapshotBasis): Generator<string, undefined> {
+  yield* accounts;
+  for (const page of authors) yield page();
+  for (const { high, low, owner } of sessions.sessions) if (owner !== "") yield asciiJson({ owner, high, low });
+}
+
+export function writeAccountRecord(writer: ByteWriter, text: string): void {
+  writer.u32(TAG_ACCOUNT);
+  writer.u32(text.length);
+  writer.raw(bytesOfMapKey(text));
+}
+
+/** Takes the JSON of one record. Returns false if no state could hold it. */
+export function restoreAccountRecord({ accounts, authors, sessions }: RevisionedData, json: Uint8Array): boolean {
+  const parsed = parseJson(json);
+  const { page, owner, high, low } = fieldsOf(parsed);
+  if (owner === undefined) return page === undefined ? accounts.restore(parsed) : authors.restore(parsed);
+  return isAccountName(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
+}
