@@ -3,9 +3,10 @@
  * file knows the types of the settings, but not their meaning.
  */
 import { readFileSync, statSync } from "node:fs";
+import { createRequire } from "node:module";
 import path from "node:path";
-import { parse as parseToml, TomlError } from "smol-toml";
-import { parse as parseYaml, YAMLParseError } from "yaml";
+import type * as Toml from "smol-toml";
+import type * as Yaml from "yaml";
 import { flagValue, nearest, type CommandLine } from "../command-line.ts";
 import { durationMs } from "../duration.ts";
 import { ExitError, usageError } from "../exit.ts";
@@ -127,10 +128,9 @@ function readConfigFile(file: string, config: Map<string, Given>): void {
   try {
     if (statSync(file).size > FILE_BYTES_MAX) throw usageError(`${file} is larger than 1 MiB: it cannot be a configuration`);
     const text = readFileSync(file, "utf8");
-    found = /\.toml$/i.test(file) ? parseToml(text) : parseYaml(text);
+    found = parseFile(file, text);
   } catch (cause) {
     if (cause instanceof ExitError) throw cause;
-    if (cause instanceof TomlError || cause instanceof YAMLParseError) throw usageError(`${file}: ${cause.message}`);
     throw usageError(`the configuration file ${file} cannot be read: ${(cause as NodeJS.ErrnoException).code ?? String(cause)}`);
   }
   if (found === null || found === undefined) return;
@@ -207,5 +207,20 @@ function fromText(setting: Setting, given: string, where: string): SettingValue 
         .filter((each) => each !== "");
     default:
       return text;
+  }
+}
+
+/**
+ * Parses TOML or YAML. Throws ExitError (usage). The parser is loaded only here, because most
+ * servers have no file, and `yaml` alone has more than 70 modules.
+ */
+function parseFile(file: string, text: string): unknown {
+  const load = createRequire(import.meta.url);
+  const parser = /\.toml$/i.test(file) ? (load("smol-toml") as typeof Toml) : (load("yaml") as typeof Yaml);
+  try {
+    return parser.parse(text);
+  } catch (cause) {
+    const isMistake = cause instanceof ("TomlError" in parser ? parser.TomlError : parser.YAMLParseError);
+    throw isMistake ? usageError(`${file}: ${cause.message}`) : cause;
   }
 }

@@ -5,8 +5,9 @@
  */
 import type { IncomingMessage, Server } from "node:http";
 import type { Duplex } from "node:stream";
-import { WebSocketServer, type WebSocket } from "ws";
+import type { WebSocket, WebSocketServer } from "ws";
 import { Http1Head, type HttpCall } from "./http-call.ts";
+import loadWs from "./load-ws.cts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
 
 /** When this many bytes wait for the client, write() tells the caller to wait. */
@@ -35,14 +36,7 @@ function bytesOf(part: string | Uint8Array): Uint8Array {
 /** Takes requests to change to another protocol from a server of node:http. */
 export class WebSockets {
   readonly #answers: UnsentAnswers;
-  readonly #server = new WebSocketServer({
-    noServer: true,
-    clientTracking: false,
-    maxPayload: MESSAGE_BYTES_MAX,
-    // Browsers can send a token only as a protocol with this name, and expect the name in the
-    // answer.
-    handleProtocols: (protocols) => (protocols.has("Bearer") ? "Bearer" : false),
-  });
+  #server: WebSocketServer | undefined;
 
   constructor(answers: UnsentAnswers) {
     this.#answers = answers;
@@ -55,11 +49,24 @@ export class WebSockets {
     head: Buffer,
     onOpen: (webSocket: WebSocket, call: WebSocketCall) => void,
   ): void {
+    this.#server ??= createWebSocketServer();
     this.#server.handleUpgrade(request, socket, head, (webSocket) => {
       watchOver(webSocket);
       onOpen(webSocket, new WebSocketCall(webSocket, request, this.#answers));
     });
   }
+}
+
+function createWebSocketServer(): WebSocketServer {
+  const ws = loadWs() as { readonly WebSocketServer: typeof WebSocketServer };
+  return new ws.WebSocketServer({
+    noServer: true,
+    clientTracking: false,
+    maxPayload: MESSAGE_BYTES_MAX,
+    // Browsers can send a token only as a protocol with this name, and expect the name in the
+    // answer.
+    handleProtocols: (protocols) => (protocols.has("Bearer") ? "Bearer" : false),
+  });
 }
 
 export function isWebSocket({ headers }: IncomingMessage): boolean {
