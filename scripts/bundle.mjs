@@ -22,6 +22,25 @@ const threads = {
   "password-worker": "dist/client/auth/password-worker.js",
 };
 
+/** The bundles of these threads are rewritten for speed. */
+const busyThreads = ["worker", "disk-worker"];
+
+/** The module from which each script of `d-engine serve` is made. */
+const scripts = {
+  program: "dist/cli/serving/serve-main.js",
+  worker: threads.worker,
+  "disk-worker": threads["disk-worker"],
+  "front-worker": threads["front-worker"],
+};
+
+/**
+ * These modules stay out of the scripts, with all that only they import. A server needs them rarely
+ * or never. They are loaded from dist/ with a second copy of what they import.
+ */
+const rareModules = ["./dist/client/opening/recover.js", "./dist/node/threads/inline-port.js", "./dist/cli/certificates/x509.js"];
+/** A script loads these at their first use. A server without TLS and without names needs none. */
+const rareImports = /^(?:node:(?:child_process|dns|dns\/promises|https|tls)|\.\.\/.*)$/;
+
 /** The modules that programs can import. package.json names the same ones. */
 const entries = {
   index: "./index.js",
@@ -58,7 +77,11 @@ export function bundle(root) {
     });
     for (const [output, { inputs }] of Object.entries(metafile.outputs))
       appendFileSync(path.join(root, output), licenses(root, inputs));
-    for (const name of ["worker", "disk-worker"]) tune(path.join(root, `dist/${name}.mjs`), common, buildSync);
+    for (const name of busyThreads) {
+      const file = path.join(root, `dist/${name}.mjs`);
+      writeFileSync(file, tune(readFileSync(file, "utf8"), name, common, buildSync));
+    }
+    prepareScripts(root, common, buildSync);
     // All entries share one bundle, because a program may open something with one entry and pass it
     // to another. Each entry runs when it is first used.
     const parts = Object.entries(entries).map(([name, file]) => `get ${name}() { return require("${file}"); }`);
@@ -90,16 +113,83 @@ export function bundle(root) {
  * become constants again. Each call of a private method checks the class of its object. No user gets
  * these objects, so the members become plain ones whose names begin with "$".
  */
-function tune(file, common, buildSync) {
-  const code = readFileSync(file, "utf8");
+function tune(code, name, common, buildSync) {
   // A class and its parent may have private members of one name, which would now be the same.
-  if (/\bclass (\w+ )?extends (?!Error\b)/.test(code)) throw new Error(`${file} has a class with a parent: see tune()`);
-  const contents = code
-    .replaceAll(/^var (?=\w+ = )/gm, "const ")
-    .replaceAll(/(?<=[\w)\]?]\.|^ {2}(?:static |async |get |set |\*)*)#(?=[a-zA-Z])/gm, "$");
+  if (/\bclass (\w+ )?extends (?!Error\b)/.test(code)) throw new Error(`${name} has a class with a parent: see tune()`);
+  const contents = withConstants(code).replaceAll(/(?<=[\w)\]?]\.|^ {2}(?:static |async |get |set |\*)*)#(?=[a-zA-Z])/gm, "$");
   // This throws if a variable was no constant, or if a private member was missed.
   buildSync({ ...common, stdin: { contents }, format: "esm", write: false });
-  writeFileSync(file, contents);
+  return contents;
+}
+
+/** Makes a constant of each variable of a module whose name is assigned to nowhere else. */
+function withConstants(code) {
+  const changes = code.matchAll(/(?<!(?:var|let|const) |[.\w$])(\w+)(?: (?:[-+*/%&|^?]*|<<|>>>?)= |\+\+|--)|(?:\+\+|--)(\w+)/g);
+  const changed = new Set([...changes].map(([, before, after]) => before ?? after));
+  return code.replaceAll(/^var (?=(\w+) = )/gm, (all, name) => (changed.has(name) ? all : "const "));
+}
+
+/** Rewrites a script so that it loads each of `rareImports` when one of its names is first used. */
+function withLazyImports(code) {
+  const lazy = new Map();
+  return code
+    .replaceAll(/^var (import_\w+) = (require\("([^"]+)"\));$/gm, (all, name, call, module) => {
+      if (!rareImports.test(module)) return all;
+      lazy.set(name, `(${name} ??= ${call}).`);
+      return `var ${name};`;
+    })
+    .replaceAll(/\b(import_\w+)\./g, (all, name) => lazy.get(name) ?? all);
+}
+
+/**
+ * Writes the scripts of `d-engine serve` to dist/serve, and the small files that run them
+ * (src/cli/serving/prepared-script.ts).
+ */
+function prepareScripts(root, common, buildSync) {
+  const directory = path.join(root, "dist/serve");
+  mkdirSync(directory, { recursive: true });
+  const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
+  const { outputFiles, metafile } = buildSync({
+    ...common,
+    entryPoints: scripts,
+    outdir: "dist/serve",
+    format: "cjs",
+    // Every start needs pino. The other packages are loaded from their own files, when they are needed.
+    external: [...Object.keys(dependencies).filter((name) => name !== "pino"), ...rareModules],
+    define: { "import.meta.url": "moduleUrl" },
+    metafile: true,
+    write: false,
+  });
+  for (const { path: file, text } of outputFiles) {
+    const name = path.basename(file, ".js");
+    const lazy = withLazyImports(text);
+    const code = (busyThreads.includes(name) ? tune(lazy, name, common, buildSync) : withConstants(lazy))
+      .replaceAll(/\bimport\(/g, "importModule(")
+      .replaceAll(/(?<=new URL\(")\.\/([\w-]+)\.mjs/g, (all, thread) => (thread in scripts ? `./serve/${thread}.cjs` : all));
+    // This throws if a variable was no constant.
+    buildSync({
+      ...common,
+      bundle: false,
+      stdin: { contents: code },
+      logOverride: { "assign-to-constant": "error" },
+      write: false,
+    });
+    const notices = licenses(root, metafile.outputs[`dist/serve/${name}.js`].inputs);
+    const script = `(function (require, moduleUrl, importModule) {"use strict";${code}})\n${notices}`;
+    // Characters beyond ASCII would double the memory that the source takes.
+    const ascii = script.replaceAll(/[^\0-\x7F]/g, (each) => `\\u${each.charCodeAt(0).toString(16).padStart(4, "0")}`);
+    writeFileSync(path.join(directory, `${name}.script`), ascii);
+    const run = `require("./prepared-script.cjs").runPreparedScript(require("node:path").dirname(__dirname), "${name}");\n`;
+    writeFileSync(path.join(directory, `${name}.cjs`), run);
+  }
+  buildSync({
+    ...common,
+    entryPoints: ["dist/cli/serving/prepared-script.js"],
+    outfile: "dist/serve/prepared-script.cjs",
+    format: "cjs",
+  });
+  const start = 'import { createRequire } from "node:module";\ncreateRequire(import.meta.url)("./serve/program.cjs");\n';
+  writeFileSync(path.join(root, "dist/serve.mjs"), start);
 }
 
 /**

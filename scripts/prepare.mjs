@@ -82,6 +82,8 @@ function removeStale() {
     }
     for (const file of filesUnder(path.join(root, output))) {
       const relative = path.relative(path.join(root, output), file);
+      // The build writes these files, and a server keeps its cache there.
+      if (relative.startsWith(`serve${path.sep}`)) continue;
       const [, stem, kind] = /^(.*?)(?:\.d)?\.([cm]?)[jt]s(?:\.map)?$/.exec(relative) ?? [];
       if (stem !== undefined && !existsSync(path.join(root, sources, `${stem}.${kind}ts`))) rmSync(file, { force: true });
     }

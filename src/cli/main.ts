@@ -1,91 +1,13 @@
 #!/usr/bin/env node
-/** The program's process: its signals, its streams and its exit code. */
-import { setMaxListeners } from "node:events";
-import process from "node:process";
-import { isatty } from "node:tty";
-import type { World } from "./command.ts";
-import { EXIT } from "./exit.ts";
-import { shownOnTerminal } from "./output.ts";
-import { runProgram } from "./program.ts";
-
 /**
- * When nobody reads the output any more, a command still has this long, for example to give a lock
- * back.
+ * The first file of the program. A server starts from one prepared script, which takes far less
+ * processor time than its modules. So this file imports nothing before it knows the command.
  */
-const AFTER_PIPE_MS = 2_000;
-/**
- * A terminal sends a signal to the whole process group. npm then passes it on once more. A second
- * signal within this time is the same one.
- */
-const SAME_SIGNAL_MS = 300;
-
-function processWorld(): World {
-  const controller = new AbortController();
-  // Each call under way listens to the signal, and some commands make many calls at a time.
-  setMaxListeners(0, controller.signal);
-  let firstAt: number | undefined;
-  const isUnderNpm = process.env["npm_lifecycle_event"] !== undefined;
-  const onSignal = (signal: NodeJS.Signals): void => {
-    const now = performance.now();
-    if (firstAt === undefined) {
-      firstAt = now;
-      controller.abort(signal);
-      return;
-    }
-    if (isUnderNpm && now - firstAt < SAME_SIGNAL_MS) return;
-    // The second signal ends the process at once, with the code that shells use for that signal.
-    process.exit(signal === "SIGINT" ? 130 : 143);
-  };
-  process.on("SIGINT", onSignal);
-  process.on("SIGTERM", onSignal);
-  // The program has a defect. Whatever it was doing may have been done.
-  process.on("uncaughtException", (error) => {
-    onNodeMessage("error", `d-engine: ${error.stack ?? error.message}`);
-    process.exit(EXIT.mayHaveApplied);
-  });
-  process.stdout.on("error", (error: NodeJS.ErrnoException) => {
-    // The reader of the output has gone, as with `| head -1`. That is no error.
-    const isGone = error.code === "EPIPE";
-    if (!isGone) process.stderr.write(`d-engine: the output cannot be written: ${error.code ?? error.message}\n`);
-    const code = isGone ? EXIT.done : EXIT.refused;
-    outputCode ??= code;
-    controller.abort("output");
-    setTimeout(() => process.exit(code), AFTER_PIPE_MS).unref();
-  });
-  process.stderr.on("error", () => {});
-  const { isTTY } = process.stdout;
-  return {
-    environment: process.env,
-    get stdin() {
-      return process.stdin;
-    },
-    isTerminal: { stdin: isatty(0), stdout: isTTY, stderr: process.stderr.isTTY },
-    signal: controller.signal,
-    onHangup: (callback) => {
-      process.on("SIGHUP", callback);
-    },
-    onNodeMessage: (callback) => {
-      onNodeMessage = callback;
-      // Node.js has its own listener, which would also write the warning.
-      process.removeAllListeners("warning");
-      process.on("warning", ({ name, message }) => callback("warn", `${name}: ${message}`));
-    },
-    print: (text) => {
-      // Nobody reads. Without this, a loop that prints would wait for ever.
-      if (outputCode !== undefined) return Promise.resolve();
-      const shown = isTTY && typeof text === "string" ? shownOnTerminal(text) : text;
-      return new Promise((resolve) => {
-        process.stdout.write(shown, () => resolve());
-      });
-    },
-    say: (text) => {
-      process.stderr.write(`${process.stderr.isTTY ? shownOnTerminal(text) : text}\n`);
-    },
-  };
+const args = process.argv.slice(2);
+const [first = ""] = args;
+if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdsCommandLine(first))) {
+  await import(new URL("../serve.mjs", import.meta.url).href);
+} else {
+  const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-world.ts"), import("./program.ts")]);
+  await runInProcess((world) => runProgram(args, world));
 }
-
-let outputCode: number | undefined;
-let onNodeMessage = (_level: "warn" | "error", text: string): void => void process.stderr.write(`${text}\n`);
-const code = await runProgram(process.argv.slice(2), processWorld());
-// process.exit() would lose output that is still on its way into a pipe.
-process.exitCode = outputCode ?? code;

@@ -4,40 +4,19 @@
  */
 import { commands } from "./commands/index.ts";
 import { versionText } from "./commands/version.ts";
-import { helpOf, nearest, parseCommandLine, type OptionSpec } from "./command-line.ts";
-import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "./command.ts";
-import { SETTINGS } from "./config/settings.ts";
-import { EXIT, exitOf, usageError, type ExitCode } from "./exit.ts";
+import { helpOf, nearest, type OptionSpec } from "./command-line.ts";
+import { OUTPUT_OPTION, type ProgramCommand, type World } from "./command.ts";
+import { isEtcdsCommandLine } from "./config/etcd-command-line.ts";
+import { EXIT, usageError, type ExitCode } from "./exit.ts";
 import { withPassword } from "./login.ts";
 import { REMOTE_OPTIONS } from "./remote.ts";
-
-/** Commands that change nothing. If their answer is lost, nothing can have been done. */
-const READS: ReadonlySet<string> = new Set([
-  "get",
-  "watch",
-  "status",
-  "tree",
-  "locks",
-  "lease list",
-  "lease timetolive",
-  "member list",
-  "endpoint status",
-  "endpoint health",
-  "endpoint hashkv",
-  "snapshot save",
-  "user get",
-  "user list",
-  "role get",
-  "role list",
-  "auth status",
-]);
+import { reportFailure, runCommand } from "./run-command.ts";
 
 /**
  * Runs one command line. Never rejects. An error is reported on standard error and by the exit
  * code.
  */
 export async function runProgram(args: readonly string[], world: World): Promise<ExitCode> {
-  let command: ProgramCommand | undefined;
   try {
     const [first] = args;
     if (first === undefined) {
@@ -52,36 +31,12 @@ export async function runProgram(args: readonly string[], world: World): Promise
       await world.print(versionText());
       return EXIT.done;
     }
-    const found = findCommand(isEtcdsCommandLine(first) ? ["serve", ...args] : commandFirst(args));
-    ({ command } = found);
-    const before = found.rest.includes("--") ? found.rest.slice(0, found.rest.indexOf("--")) : found.rest;
-    if (before.includes("--help") || (before[0] === "-h" && before.length === 1)) {
-      await world.print(helpOf(command.spec));
-      return EXIT.done;
-    }
-    const line = parseCommandLine(command.spec, found.rest);
-    // Checks the output format first, so that no command does its work and then cannot print the
-    // answer.
-    if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, world);
-    return await command.run(await withPassword(line, command.spec.options, world), world);
+    const { command, rest } = findCommand(isEtcdsCommandLine(first) ? ["serve", ...args] : commandFirst(args));
+    const run: ProgramCommand["run"] = async (line) => command.run(await withPassword(line, command.spec.options, world), world);
+    return await runCommand({ ...command, run }, rest, world);
   } catch (error) {
-    const { code, message } = exitOf(error, command !== undefined && !READS.has(command.spec.name));
-    if ((await command?.fail?.(message, args, world)) === true) return code;
-    world.say(`d-engine: ${message}`);
-    if (code === EXIT.usage && command !== undefined) world.say(`d-engine ${command.spec.name} --help tells more`);
-    return code;
+    return reportFailure(error, undefined, args, world);
   }
-}
-
-/**
- * Command lines for etcd, such as `etcd --name n1`, name no command. If the first option is a
- * setting of the server, `serve` is meant.
- */
-function isEtcdsCommandLine(first: string): boolean {
-  const [, name] = /^--?([^=]+)/.exec(first) ?? [];
-  return (
-    name === "config-file" || SETTINGS.some((setting) => setting.name === name || setting.also?.includes(name ?? "") === true)
-  );
 }
 
 /** Moves the options that all commands share behind the command, if they stand before it. */

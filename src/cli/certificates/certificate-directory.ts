@@ -10,11 +10,10 @@
  * trusted. Each file is replaced as a whole. So a step that was interrupted can be repeated.
  */
 import { randomUUID, X509Certificate } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { FileError } from "../../host/file-system.ts";
-import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { EXIT, ExitError } from "../exit.ts";
+import { writePem } from "./pem-file.ts";
 import { makeCertificate, makeKey, type CertificateRequest, type KeyPair } from "./x509.ts";
 
 /** A certificate in the directory. */
@@ -144,20 +143,6 @@ export class CertificateDirectory {
       lifeMs,
       isDue: expires.getTime() - Date.now() < lifeMs / 3,
     };
-  }
-}
-
-/** Writes the whole file or nothing. If it holds a key, only its owner can read it. */
-export function writePem(file: string, text: string): void {
-  const partial = `${file}.${randomUUID()}`;
-  try {
-    createNodeFileSystem({ sync: true }).makeDirectory(path.dirname(file));
-    writeFileSync(partial, text, { mode: text.includes("PRIVATE KEY") ? 0o600 : 0o644, flag: "wx", flush: true });
-    renameSync(partial, file);
-  } catch (cause) {
-    rmSync(partial, { force: true });
-    const reason = FileError.is(cause) ? cause.errno : ((cause as NodeJS.ErrnoException).code ?? String(cause));
-    throw new ExitError(EXIT.refused, `${file} cannot be written: ${reason}`, { cause });
   }
 }
 

@@ -9,6 +9,7 @@ import { hostname } from "node:os";
 import path from "node:path";
 import { isWildcard } from "../../host/address.ts";
 import { machineAddresses } from "../../host/node-listening.ts";
+import { writePem } from "./pem-file.ts";
 import type { KeyPair } from "./x509.ts";
 
 export interface OwnCertificate {
@@ -37,7 +38,6 @@ export async function ownCertificate({ use, hosts, lifeMs }: OwnCertificate, dat
   const key = dataDir !== undefined && existsSync(files.key) ? readFileSync(files.key, "utf8") : makeKey();
   const cert = makeCertificate({ name: "d-engine", kind: "server", hosts: allHosts(hosts), lifeMs }, key);
   if (dataDir === undefined) return { cert, key };
-  const { writePem } = await import("./certificate-directory.ts");
   writePem(files.key, key);
   writePem(files.cert, cert);
   return files;

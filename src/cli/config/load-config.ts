@@ -218,7 +218,7 @@ function parseFile(file: string, text: string): unknown {
   const load = createRequire(import.meta.url);
   const parser = /\.toml$/i.test(file) ? (load("smol-toml") as typeof Toml) : (load("yaml") as typeof Yaml);
   try {
-    return parser.parse(text);
+    return (parser.parse as (text: string) => unknown)(text);
   } catch (cause) {
     const isMistake = cause instanceof ("TomlError" in parser ? parser.TomlError : parser.YAMLParseError);
     throw isMistake ? usageError(`${file}: ${cause.message}`) : cause;

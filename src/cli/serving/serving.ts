@@ -9,8 +9,8 @@ import type { LogRecord } from "../../client/options/engine-options.ts";
 import { directoryInUse } from "../../client/opening/directory-in-use.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { foundedMember } from "../../client/opening/founded-member.ts";
-import { isRecovered } from "../../client/opening/recover.ts";
-import { Engine } from "../../index.ts";
+import { openEngine } from "../../client/opening/open-engine.ts";
+import type { Engine } from "../../client/engine.ts";
 import { serve as startServer, type Server } from "../../server/serve.ts";
 import type { CommandLine } from "../command-line.ts";
 import type { World } from "../command.ts";
@@ -90,6 +90,7 @@ async function awaitDirectory(
  */
 async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog, signal: AbortSignal): Promise<void> {
   const directory = path.resolve(String(dataDir));
+  const { isRecovered, recoverEngine } = await import("../../client/opening/recover.ts");
   if (isRecovered(directory)) {
     log.write(
       "warn",
@@ -99,7 +100,7 @@ async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog
   }
   if (foundedMember(directory) === undefined)
     throw new ExitError(EXIT.refused, `force-new-cluster needs the data of a member, and there are none in ${directory}`);
-  const recovered = await Engine.recover({ from: directory, signal });
+  const recovered = await recoverEngine({ from: directory, signal });
   log.write("warn", "force-new-cluster has made a new cluster of this member alone. Remove the setting", { ...recovered });
 }
 
@@ -116,7 +117,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   const isKept = settings.engine.dataDir !== "memory:";
   const dataDir = isKept ? path.resolve(String(settings.engine.dataDir)) : "memory: nothing is kept";
   const syncMs = isKept ? syncTimeMs(dataDir) : undefined;
-  const engine = await Engine.open({
+  const engine = await openEngine({
     ...settings.engine,
     log: ({ level, message, fields }: LogRecord) => {
       const { reason } = fields;

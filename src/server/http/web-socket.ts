@@ -58,7 +58,7 @@ export class WebSockets {
 }
 
 function createWebSocketServer(): WebSocketServer {
-  const ws = loadWs() as { readonly WebSocketServer: typeof WebSocketServer };
+  const ws = (loadWs as unknown as () => { readonly WebSocketServer: typeof WebSocketServer })();
   return new ws.WebSocketServer({
     noServer: true,
     clientTracking: false,

@@ -39,7 +39,8 @@ const PATIENCE_MS = 60_000;
 /** After this time without requests, the thread does work for which nobody waits. */
 const IDLE_MS = 2;
 
-if (parentPort !== null) await serve(parentPort, workerData as DiskWorkerData);
+// If this rejects, the thread ends with that error.
+if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);
 
 async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData): Promise<void> {
   const fileSystem = createNodeFileSystem({ sync: !data.unsafeNoFsync, patienceMs: PATIENCE_MS });

@@ -1,0 +1,21 @@
+/** Writes a certificate or a key to its file. */
+import { randomUUID } from "node:crypto";
+import { renameSync, rmSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { FileError } from "../../host/file-system.ts";
+import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { EXIT, ExitError } from "../exit.ts";
+
+/** Writes the whole file or nothing. If it holds a key, only its owner can read it. */
+export function writePem(file: string, text: string): void {
+  const partial = `${file}.${randomUUID()}`;
+  try {
+    createNodeFileSystem({ sync: true }).makeDirectory(path.dirname(file));
+    writeFileSync(partial, text, { mode: text.includes("PRIVATE KEY") ? 0o600 : 0o644, flag: "wx", flush: true });
+    renameSync(partial, file);
+  } catch (cause) {
+    rmSync(partial, { force: true });
+    const reason = FileError.is(cause) ? cause.errno : ((cause as NodeJS.ErrnoException).code ?? String(cause));
+    throw new ExitError(EXIT.refused, `${file} cannot be written: ${reason}`, { cause });
+  }
+}

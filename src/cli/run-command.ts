@@ -1,0 +1,57 @@
+/** Runs one command with the words that follow its name, and reports how it ended. */
+import { helpOf, parseCommandLine } from "./command-line.ts";
+import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "./command.ts";
+import { EXIT, exitOf, type ExitCode } from "./exit.ts";
+
+/** Commands that change nothing. If their answer is lost, nothing can have been done. */
+const READS: ReadonlySet<string> = new Set([
+  "get",
+  "watch",
+  "status",
+  "tree",
+  "locks",
+  "lease list",
+  "lease timetolive",
+  "member list",
+  "endpoint status",
+  "endpoint health",
+  "endpoint hashkv",
+  "snapshot save",
+  "user get",
+  "user list",
+  "role get",
+  "role list",
+  "auth status",
+]);
+
+/** Runs a command. Never rejects. An error is reported on standard error and by the exit code. */
+export async function runCommand(command: ProgramCommand, rest: readonly string[], world: World): Promise<ExitCode> {
+  try {
+    const before = rest.includes("--") ? rest.slice(0, rest.indexOf("--")) : rest;
+    if (before.includes("--help") || (before[0] === "-h" && before.length === 1)) {
+      await world.print(helpOf(command.spec));
+      return EXIT.done;
+    }
+    const line = parseCommandLine(command.spec, rest);
+    // Checks the output format first, so that no command does its work and then cannot print the
+    // answer.
+    if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, world);
+    return await command.run(line, world);
+  } catch (error) {
+    return reportFailure(error, command, rest, world);
+  }
+}
+
+/** Reports an error, and resolves with its exit code. `command` is undefined if none was found. */
+export async function reportFailure(
+  error: unknown,
+  command: ProgramCommand | undefined,
+  args: readonly string[],
+  world: World,
+): Promise<ExitCode> {
+  const { code, message } = exitOf(error, command !== undefined && !READS.has(command.spec.name));
+  if ((await command?.fail?.(message, args, world)) === true) return code;
+  world.say(`d-engine: ${message}`);
+  if (code === EXIT.usage && command !== undefined) world.say(`d-engine ${command.spec.name} --help tells more`);
+  return code;
+}
