@@ -22,6 +22,7 @@ import { measureHop } from "./hop-floor.ts";
 import { besideSnapshot, joiningNodes, rollingRestart, stoppedLeader, withoutLeader, type Setting } from "./interruptions.ts";
 import type { LoadResult } from "./load.ts";
 import { measureLocks } from "./locks.ts";
+import { measureLogins } from "./logins.ts";
 import { measure, type Measured } from "./measure.ts";
 import { goalsTable, isReached, median, round, rowsTable, summarize, type Goal, type Row } from "./report.ts";
 import type { Deleted, Member, Members, Memory, Operation, Stalls, Watchers } from "./work.ts";
@@ -481,6 +482,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   increment: () => measureIncrements(setting),
   view: () => measureViewReads(setting),
   connect: () => measureConnect(setting),
+  logins: () => measureLogins(setting),
   steady: steadyWrites,
   deletion: bigDeletion,
   backup: backups,

@@ -17,7 +17,7 @@ import { watchService } from "./services/watch.ts";
 import { Guard, type CallerHandler } from "./auth/guard.ts";
 import type { Rule } from "./auth/rule.ts";
 import { RULES } from "./auth/rules.ts";
-import { Logins } from "./logins/logins.ts";
+import type { Logins } from "./logins/logins.ts";
 import type { ServiceName } from "./schema/services.ts";
 import type { CallContext } from "../rpc/index.ts";
 
@@ -42,13 +42,13 @@ const WATCH_PROGRESS_MS = 600_000;
  */
 export function createApi(
   backend: Backend,
+  logins: Logins,
   messageBytesMax: number,
   clientUrls: () => readonly string[] = (): readonly string[] => [],
   watchProgressMs: number = WATCH_PROGRESS_MS,
 ): Api {
   const context = new ServiceContext(backend, clientUrls, watchProgressMs);
   const { gate } = backend.internals;
-  const logins = new Logins(gate);
   gate.open().catch(() => {}); // The first call asks again, and gets the error.
   const served = <Service extends ServiceName>(
     service: Service,

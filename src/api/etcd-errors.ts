@@ -73,6 +73,7 @@ export const ETCD_ERRORS = {
   // Etcd sends these with the code UNKNOWN, and clients expect that.
   recipeLeaseNotFound: [2, "etcdserver: requested lease not found"],
   recipeEmptyKey: [2, "etcdserver: key is not provided"],
+  verifyOnly: [2, "auth: token signing attempted with verify-only key"],
   electionNoLeader: [2, "election: no leader"],
   electionNotLeader: [2, "election: not leader"],
   leaderFieldMissing: [2, '"leader" field must be provided'],

@@ -38,7 +38,7 @@ import {
 import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
 import { RaftNode, type RaftNodeOptions } from "d-engine/raft";
-import { serve, type ServeOptions, type ServerTlsOptions } from "d-engine/server";
+import { serve, type AuthOptions, type ServeOptions, type ServerTlsOptions } from "d-engine/server";
 import {
   openDiskStorage,
   openSegmentRecordStore,
@@ -205,6 +205,7 @@ test("a server ignores undefined options", async () => {
     listen: undefined,
     advertise: undefined,
     tls: undefined,
+    auth: undefined,
     insecure: undefined,
     http: undefined,
     requestBytesMax: undefined,
@@ -216,7 +217,15 @@ test("a server ignores undefined options", async () => {
     frontEnds: undefined,
   };
   const http = { allowedHosts: undefined, allowedOrigins: undefined, gateway: undefined };
-  const server = await serve(engine, { ...options, listen: "127.0.0.1:0", http });
+  const auth: Undefined<AuthOptions> = {
+    tokenTtlMs: undefined,
+    signedTokens: undefined,
+    oidc: undefined,
+    bcryptCost: undefined,
+    certificateUser: undefined,
+    endStreamsWithToken: undefined,
+  };
+  const server = await serve(engine, { ...options, listen: "127.0.0.1:0", auth, http });
   await server.close({ timeoutMs: undefined });
   await engine.close();
 });

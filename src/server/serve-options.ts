@@ -1,4 +1,5 @@
 /** The options of serve(): what they mean, how they are checked, and which defaults they have. */
+import { resolveLoginOptions, type AuthOptions, type LoginOptions } from "../api/logins/login-options.ts";
 import { checkOptions, describeValue } from "../client/checks.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
@@ -70,6 +71,8 @@ export interface ServeOptions {
    */
   readonly advertise?: readonly string[] | undefined;
   readonly tls?: ServerTlsOptions | undefined;
+  /** How clients log in once auth is enabled: tokens, passwords and certificates. */
+  readonly auth?: AuthOptions | undefined;
   /** Allows clear text for everybody who reaches the port. They can read and write everything. */
   readonly insecure?: true | undefined;
   /**
@@ -142,6 +145,7 @@ export interface ResolvedServeOptions {
   readonly advertise: readonly string[] | undefined;
   readonly tls: ListenerTls | undefined;
   readonly certificate: ClientCertificate | undefined;
+  readonly auth: LoginOptions;
   readonly http: { readonly [K in keyof HttpOptions]-?: NonNullable<HttpOptions[K]> } | undefined;
   readonly requestBytesMax: number;
   readonly connectionsMax: number;
@@ -163,6 +167,7 @@ const KNOWN = new Set([
   "listen",
   "advertise",
   "tls",
+  "auth",
   "insecure",
   "http",
   "requestBytesMax",
@@ -226,6 +231,7 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     advertise,
     tls: certificate === undefined ? undefined : listenerTls(certificate.current, certificate.terms),
     certificate,
+    auth: resolveLoginOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway },
     requestBytesMax: count(options.requestBytesMax, "requestBytesMax", WIRE_REQUEST_BYTES_MAX, 64 << 20),
     connectionsMax: count(options.connectionsMax, "connectionsMax", 20_000, 1_000_000),

@@ -1,9 +1,26 @@
-/** Finds out who makes a call. */
+/**
+ * Finds out who makes a call, by its token or its certificate, and gives tokens for passwords. Each
+ * front end has one. What the caller may do is decided elsewhere, and so is whether a new password
+ * has ended a token.
+ */
+import { tooMany } from "../../client/auth/fair-turns.ts";
 import type { Gate } from "../../client/auth/gate.ts";
-import { hashPassword } from "../../client/auth/passwords.ts";
-import { ANONYMOUS, type Caller } from "../../core/kv/accounts/caller.ts";
+import { PasswordThreads } from "../../client/auth/passwords.ts";
+import { ANONYMOUS, createCaller, isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
+import type { Clock } from "../../host/clock.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
+import { RareLines } from "../../host/rare-lines.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../etcd-errors.ts";
+import { BoundedMap } from "./bounded-map.ts";
+import { IssuerTokens } from "./issuer-tokens.ts";
+import type { LoginOptions } from "./login-options.ts";
+import { PasswordChecks } from "./password-checks.ts";
+import { SharedWork } from "./shared-work.ts";
+import { Signatures } from "./signatures.ts";
+import { SignedTokens } from "./signed-tokens.ts";
+import { SimpleTokens } from "./simple-tokens.ts";
+import { badToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
 
 /** Who makes a call. */
 export interface Login {
@@ -12,25 +29,194 @@ export interface Login {
   readonly endsAtMs: number;
 }
 
+/** Where a Logins runs. */
+export interface LoginPlace {
+  /** The number of front ends that share the machine's cores. Default 1. */
+  readonly frontEnds?: number | undefined;
+  readonly log?: ((level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void) | undefined;
+}
+
+type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
+
 const NOBODY: Login = { caller: ANONYMOUS, endsAtMs: Infinity };
+const BEARER = "Bearer ";
+const TOKEN_LENGTH_MAX = 16_384;
+/** This is enough for about 20,000 tokens that are signed with RSA. Others are verified again. */
+const KNOWN_BYTES_MAX = 16 << 20;
+const IGNORED_BYTES_MAX = 1 << 20;
+/** While auth is off, a new token waits at most this long to learn whether that is still so. */
+const OFF_WAIT_MS = 1_000;
+/** If no majority has said so, the question is asked again after this time. */
+const OFF_DOUBT_MS = 10_000;
+/**
+ * If this many calls wait to be identified or logged in, only addresses with few such calls get
+ * more, up to twice the number.
+ */
+const WAITING_MANY = 5_000;
+const WAITING_FEW = 16;
+const ALT_NAME_PREFIXES = { dns: "DNS:", uri: "URI:", email: "email:" } as const;
 
 export class Logins {
   readonly #gate: Gate;
+  readonly #options: LoginOptions;
+  readonly #clock: Clock;
+  readonly #threads: PasswordThreads;
+  readonly #passwords: PasswordChecks;
+  readonly #own: OwnTokens;
+  readonly #issuer: IssuerTokens | undefined;
+  /** The verified tokens, by the whole text of their header. */
+  readonly #known = new BoundedMap<{ readonly token: KnownToken; readonly login: Login }>(KNOWN_BYTES_MAX);
+  readonly #verifying = new SharedWork<KnownToken>();
+  /** The tokens that need no further question while auth is off, each with the time until which that holds. */
+  readonly #ignored = new BoundedMap<number>(IGNORED_BYTES_MAX);
+  readonly #ofCertificates = new WeakMap<PeerCertificate, Login>();
+  readonly #waitingOf = new Map<string, number>();
+  #waiting = 0;
 
-  constructor(gate: Gate) {
+  constructor(gate: Gate, options: LoginOptions, { frontEnds, log }: LoginPlace = {}) {
+    const { signedTokens: source, tokenTtlMs: ttlMs, oidc } = options;
+    const clock = createNodeClock();
+    const lines = new RareLines();
+    const warn: LoginWarning = (message, reason) => {
+      const times = lines.due(`${message} ${reason}`, clock.now());
+      if (times > 0) log?.("warn", message, { reason, times });
+    };
+    const signatures = new Signatures();
     this.#gate = gate;
+    this.#options = options;
+    this.#clock = clock;
+    this.#threads = new PasswordThreads({ pools: frontEnds });
+    this.#passwords = new PasswordChecks(this.#threads, clock, options.bcryptCost);
+    this.#own =
+      source === undefined
+        ? new SimpleTokens(gate, clock, ttlMs)
+        : new SignedTokens({ gate, clock, signatures, source, ttlMs, warn });
+    this.#issuer = oidc === undefined ? undefined : new IssuerTokens(oidc, clock, signatures, warn);
   }
 
-  identify(_call: CallContext): Login | Promise<Login> {
-    return NOBODY;
+  /**
+   * Returns who makes the call. It returns a promise only for a token that this thread does not
+   * know. That rejects with UNAUTHENTICATED for a bad token, and with OVERLOADED or UNAVAILABLE if
+   * the token cannot be checked now.
+   */
+  identify(call: CallContext): Login | Promise<Login> {
+    const header = call.header("token") ?? call.header("authorization");
+    if (!this.#gate.accounts.isEnabled) return header === undefined ? NOBODY : this.#whileOff(header, call);
+    if (header === undefined) return this.#byCertificate(call.peer.certificate);
+    const known = this.#known.get(header);
+    return known !== undefined && known.token.use() ? known.login : this.#learn(header, call);
   }
 
-  async logIn(_name: string, _password: string, _call: CallContext): Promise<string> {
-    await this.#gate.catchUp();
-    throw etcdError(this.#gate.accounts.isEnabled ? "authFailed" : "authNotEnabled");
+  /** Resolves with a new token. Rejects with etcd's errors, and with OVERLOADED or UNAVAILABLE. */
+  logIn(name: string, password: string, call: CallContext): Promise<string> {
+    return this.#counted(call, async (signal) => {
+      await this.#gate.catchUp();
+      const { isEnabled, revision } = this.#gate.accounts;
+      if (!isEnabled) throw etcdError("authNotEnabled");
+      if (!isAccountName(name)) throw etcdError("authFailed");
+      const { address } = call.peer;
+      const hash = this.#gate.accounts.user(name)?.passwordHash;
+      const isRight = await this.#passwords.isRight({ user: name, password, hash, address }, signal);
+      if (!isRight || this.#gate.accounts.user(name)?.passwordHash !== hash) throw etcdError("authFailed");
+      // The token has the revision at which the hash was read. So a new password ends it, even one
+      // of which this member has not heard yet.
+      return this.#own.issue(createCaller({ user: name, revision }), { source: address, signal });
+    });
   }
 
+  /** Hashes a password that a client sets, at this server's cost. Rejects as `PasswordThreads.hash` does. */
   hash(password: string): Promise<string> {
-    return hashPassword(password);
+    return this.#threads.hash(password, this.#options.bcryptCost);
+  }
+
+  close(): void {
+    this.#threads.close();
+    this.#own.close();
+    this.#issuer?.close();
+  }
+
+  /**
+   * With auth off, any token is fine. But a token may also mean that auth is on, and that this
+   * member has not heard of it yet. So each new token makes it catch up once.
+   */
+  #whileOff(header: string, call: CallContext): Login | Promise<Login> {
+    if (header.length > TOKEN_LENGTH_MAX || this.#clock.now() < (this.#ignored.get(header) ?? -Infinity)) return NOBODY;
+    const caughtUp = this.#counted(call, () => this.#catchUpSoon());
+    return caughtUp.then((isSure) => {
+      if (this.#gate.accounts.isEnabled) return this.identify(call);
+      this.#ignored.set(header, isSure ? Infinity : this.#clock.now() + OFF_DOUBT_MS);
+      return NOBODY;
+    });
+  }
+
+  /** Resolves with false if no majority answers soon. */
+  #catchUpSoon(): Promise<boolean> {
+    return new Promise((resolve) => {
+      const timer = this.#clock.setTimer(OFF_WAIT_MS, () => resolve(false));
+      const end = (isSure: boolean) => (): void => {
+        timer.cancel();
+        resolve(isSure);
+      };
+      this.#gate.catchUp().then(end(true), end(false));
+    });
+  }
+
+  async #learn(header: string, call: CallContext): Promise<Login> {
+    this.#known.delete(header);
+    if (header.length > TOKEN_LENGTH_MAX) throw badToken("it is too long");
+    const text = header.startsWith(BEARER) ? header.slice(BEARER.length) : header;
+    const verify = async (signal: AbortSignal): Promise<KnownToken> => {
+      // Some decoders of base64 skip blanks, and etcd does not.
+      if (!/^[\w.-]+$/.test(text)) throw badToken("it does not have the form of a token");
+      const tokens = (await this.#issuer?.isClaimedBy(text)) === true ? this.#issuer! : this.#own;
+      return tokens.verify(text, { source: call.peer.address, signal });
+    };
+    let token: KnownToken;
+    try {
+      token = await this.#counted(call, (signal) => this.#verifying.join(text, signal, verify));
+    } catch (error) {
+      // The member may have learned meanwhile that auth is off.
+      if (this.#gate.accounts.isEnabled) throw error;
+      return NOBODY;
+    }
+    if (!token.use()) throw badToken("it has expired");
+    const login = this.#options.endStreamsWithToken ? token : { caller: token.caller, endsAtMs: Infinity };
+    this.#known.set(header, { token, login });
+    return login;
+  }
+
+  #byCertificate(certificate: PeerCertificate | undefined): Login {
+    const part = this.#options.certificateUser;
+    if (certificate === undefined || part === "none") return NOBODY;
+    let login = this.#ofCertificates.get(certificate);
+    if (login === undefined) {
+      const prefix = part === "cn" ? undefined : ALT_NAME_PREFIXES[part];
+      const user =
+        prefix === undefined
+          ? certificate.commonName
+          : certificate.altNames.find((name) => name.startsWith(prefix))?.slice(prefix.length);
+      login = { caller: createCaller(isAccountName(user) ? { user } : { user: "", roles: [] }), endsAtMs: Infinity };
+      this.#ofCertificates.set(certificate, login);
+    }
+    return login;
+  }
+
+  /** Runs work for a call whose caller is not known yet, or rejects with OVERLOADED. The signal comes if the call is cancelled. */
+  async #counted<T>(call: CallContext, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const { address } = call.peer;
+    const ofAddress = this.#waitingOf.get(address) ?? 0;
+    if (this.#waiting >= (ofAddress < WAITING_FEW ? 2 : 1) * WAITING_MANY) throw tooMany("waitingLogins", WAITING_MANY);
+    this.#waitingOf.set(address, ofAddress + 1);
+    this.#waiting++;
+    try {
+      const controller = new AbortController();
+      call.onCancel((reason) => controller.abort(reason));
+      return await work(controller.signal);
+    } finally {
+      const left = this.#waitingOf.get(address)! - 1;
+      if (left === 0) this.#waitingOf.delete(address);
+      else this.#waitingOf.set(address, left);
+      this.#waiting--;
+    }
   }
 }

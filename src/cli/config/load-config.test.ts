@@ -381,6 +381,35 @@ const EFFECTS: Readonly<
       ],
     ]),
   ),
+  "client-cert-user": [
+    [
+      ...["--listen-client-urls", "https://a:1", "--cert-file", "c", "--key-file", "k", "--trusted-ca-file", "t"],
+      ...["--client-cert-user", "uri"],
+    ],
+    ({ serve: { auth } }) => auth?.certificateUser,
+    "uri",
+  ],
+  "auth-token": [
+    ["--auth-token", "jwt,pub-key=p,priv-key=k,sign-method=PS256,ttl=1m"],
+    ({ serve: { auth } }) => [auth?.signedTokens, auth?.tokenTtlMs],
+    [{ algorithm: "PS256", privateKey: "k", publicKey: "p" }, 60_000],
+  ],
+  "auth-token-ttl": [["--auth-token-ttl", "4"], ({ serve: { auth } }) => auth?.tokenTtlMs, 4_000],
+  "auth-token-ends-streams": [["--auth-token-ends-streams"], ({ serve: { auth } }) => auth?.endStreamsWithToken, true],
+  "bcrypt-cost": [["--bcrypt-cost", "12"], ({ serve: { auth } }) => auth?.bcryptCost, 12],
+  ...Object.fromEntries(
+    ["oidc-issuer", "oidc-audience", "oidc-user-claim", "oidc-roles-claim", "oidc-allow-root", "oidc-ca-file"].map((name) => [
+      name,
+      [
+        [
+          ...["--oidc-issuer", "https://i", "--oidc-audience", "a", "--oidc-user-claim", "u", "--oidc-roles-claim", "r"],
+          ...["--oidc-allow-root", "--oidc-ca-file", "c"],
+        ],
+        ({ serve: { auth } }: NodeConfig) => auth?.oidc,
+        { issuer: "https://i", audience: "a", userClaim: "u", rolesClaim: "r", allowRoot: true, ca: "c" },
+      ],
+    ]),
+  ),
   "client-cert-allowed-cn": [
     [
       ...["--listen-client-urls", "https://a:1", "--cert-file", "c", "--key-file", "k", "--trusted-ca-file", "t"],

@@ -11,6 +11,7 @@ import { usageError } from "../exit.ts";
 import { auditOf } from "./audit-config.ts";
 import { clientListeners } from "./client-config.ts";
 import type { Config, Remark } from "./load-config.ts";
+import { authOptionsOf } from "./login-config.ts";
 import { bootstrapOf, joinOf, membersOf, peerOf, timeOrNever, type MemberAddressList } from "./peer-config.ts";
 import { SettingsReader } from "./settings-reader.ts";
 
@@ -87,6 +88,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
     },
     serve: {
       ...serve,
+      auth: authOptionsOf(settings),
       requestBytesMax: requestBytesMax + ENVELOPE_BYTES,
       concurrentStreamsMax: settings.number("max-concurrent-streams", { max: STREAMS_CEILING }),
       watchProgressNotifyMs: progressNotifyOf(settings),

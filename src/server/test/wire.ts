@@ -4,6 +4,7 @@
  */
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
+import type { ConnectionOptions } from "node:tls";
 import { Client as GrpcJsClient, credentials, Metadata, type ClientDuplexStream } from "@grpc/grpc-js";
 import { Engine, type EngineOptions } from "../../index.ts";
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
@@ -31,8 +32,8 @@ export class WireClient {
   /** Another client, for what ours cannot do. It connects when it is first used. */
   readonly #grpcJs: GrpcJsClient;
 
-  constructor(context: Ending, address: string) {
-    this.rpc = new RpcClient({ endpoints: [address], messageBytesMax: 64 << 20 });
+  constructor(context: Ending, address: string, tls?: ConnectionOptions) {
+    this.rpc = new RpcClient({ endpoints: [address], tls, messageBytesMax: 64 << 20 });
     this.#grpcJs = new GrpcJsClient(address, credentials.createInsecure());
     context.after(() => {
       this.#grpcJs.close();
@@ -53,8 +54,9 @@ export class WireClient {
   stream<S extends ServiceName, M extends keyof (typeof SERVICES)[S] & string>(
     service: S,
     method: M,
+    options: RpcCallOptions = {},
   ): ClientCall<RequestOf<Row<S, M>>, ResponseOf<Row<S, M>>> {
-    return this.rpc.stream(methodOf(service, method) as Method<any, any, "bidi">);
+    return this.rpc.stream(methodOf(service, method) as Method<any, any, "bidi">, options);
   }
 
   /**

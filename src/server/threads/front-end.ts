@@ -6,6 +6,7 @@
 import type { Server as HttpServer } from "node:http";
 import type { Api } from "../../api/api.ts";
 import { createApi, engineBackend, type ServedMethod } from "../../api/index.ts";
+import { Logins } from "../../api/logins/logins.ts";
 import type { Engine } from "../../client/engine.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { RpcServer } from "../../rpc/index.ts";
@@ -68,7 +69,8 @@ export class FrontEnd {
       if (times > 0) log("error", "a client's call has failed because of a fault in this server", { method, error, times });
     };
     const backend = engineBackend(engine, place.frontEnds);
-    this.#api = createApi(backend, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
+    const logins = new Logins(backend.internals.gate, options.auth, { frontEnds: place.frontEnds, log });
+    this.#api = createApi(backend, logins, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
     this.counts = place.counts ?? createCallCounts(this.#api.methods.length, place.frontEnds);
     this.metrics = new Metrics(backend, new CallCounts(this.counts, place));
     const methods = this.#api.methods.map((method) => this.metrics.counted(method));
@@ -133,6 +135,7 @@ export class FrontEnd {
     const closed = this.#rpc.close({ graceMs: Math.max(0, graceMs - (performance.now() - began)) });
     this.#api.stop();
     await closed;
+    this.#api.logins.close();
     this.#http1?.close();
     this.#http1?.closeAllConnections();
   }

@@ -1,0 +1,107 @@
+/**
+ * Measures many first logins at once, as after a failover, and the writes of another client
+ * meanwhile. A real etcd gets the same, if NEWEST_ETCD names one.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { Servers } from "#servers";
+import { WireClient } from "#wire";
+import { bcrypt } from "hash-wasm";
+import type { Setting } from "./interruptions.ts";
+import { round, summarize } from "./report.ts";
+
+const AUTH = "etcdserverpb.Auth";
+const PASSWORD = "correct horse";
+/** The logins are spread over this many connections. */
+const CONNECTIONS = 20;
+const WRITE_PAUSE_MS = 2;
+const PATIENT = { timeoutMs: 600_000 };
+
+interface Size {
+  readonly logins: number;
+  readonly cost: number;
+  readonly calmMs: number;
+}
+
+interface Storm {
+  readonly seconds: number;
+  readonly failures: number;
+  /** The p99 of the other client's writes, during the logins and before them. */
+  readonly p99Ms: number;
+  readonly calmP99Ms: number;
+}
+
+export async function measureLogins({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+  const size: Size = quick ? { logins: 100, cost: 6, calmMs: 1_000 } : { logins: 1_000, cost: 10, calmMs: 5_000 };
+  const etcd = process.env["NEWEST_ETCD"];
+  print(`\n${round(size.logins)} first logins at once, bcrypt cost ${size.cost}, simple tokens, one durable server`);
+  const ours = await storms("ours", directoryPrefix, size);
+  const theirs = etcd === undefined ? undefined : await storms(etcd, directoryPrefix, size);
+  if (theirs === undefined) print("  NEWEST_ETCD names no etcd, so there is nothing to compare with");
+  for (const [at, whose] of ["as many users", "one user"].entries()) {
+    const [own, other] = [ours[at]!, theirs?.[at]];
+    for (const [product, storm] of [["d-engine", own] as const, ["etcd", other] as const]) {
+      if (storm === undefined) continue;
+      const writes = `p99 of others' writes ${round(storm.p99Ms)} ms, before ${round(storm.calmP99Ms)} ms`;
+      print(`  ${whose}, ${product}: ${round(storm.seconds)} s, ${storm.failures} failed, ${writes}`);
+    }
+    if (own.failures > 0) throw new Error("logins have failed, so their time means nothing");
+    const add = (name: string, ratio: number, required: number): void =>
+      void goals.push(summarize(`first logins of ${whose}: ${name}`, [ratio], { unit: "x", required, bound: "most" }));
+    add("p99 of others' writes, of that before", own.p99Ms / own.calmP99Ms, 1.3);
+    if (other === undefined) continue;
+    add("p99 of others' writes, of etcd's", own.p99Ms / other.p99Ms, 1.3);
+    add("time, of etcd's", own.seconds / other.seconds, 1);
+  }
+}
+
+/** Starts a server, and measures the logins of many users, and then those of one user. */
+async function storms(program: string, directoryPrefix: string, size: Size): Promise<readonly Storm[]> {
+  const endings: (() => unknown)[] = [];
+  const context = { after: (end: () => unknown) => void endings.unshift(end) };
+  try {
+    const flags = () => ["--bcrypt-cost", String(size.cost), "--auth-token-ttl", "3600"];
+    const { addresses } = await Servers.start(context, program, 1, { directoryPrefix, flags });
+    const [writer, ...clients] = Array.from({ length: CONNECTIONS + 1 }, () => new WireClient(context, addresses[0]!));
+    const users = Array.from({ length: size.logins }, (_, i) => `user-${i}`);
+    // All users have one hash, which saves minutes here. Neither server gains from it at a login.
+    const hash = await bcrypt({ password: PASSWORD, salt: Buffer.alloc(16), costFactor: size.cost });
+    const hashedPassword = Buffer.from(hash).toString("base64");
+    for (const name of ["root", "shared", ...users]) await writer!.call(AUTH, "UserAdd", { name, hashedPassword });
+    await writer!.call(AUTH, "UserGrantRole", { user: "root", role: "root" });
+    await writer!.call(AUTH, "AuthEnable", {});
+    const { token } = await writer!.call(AUTH, "Authenticate", { name: "root", password: PASSWORD });
+    await Promise.all(clients.map((client) => client.call(AUTH, "AuthStatus", {})));
+    const put = { key: Buffer.from("key"), value: Buffer.alloc(256) };
+    const write = () => writer!.call("etcdserverpb.KV", "Put", put, { ...PATIENT, headers: ["token", token] });
+    await p99During(sleep(size.calmMs), write); // This only warms up.
+    const results: Storm[] = [];
+    for (const names of [users, users.map(() => "shared")]) {
+      const calmP99Ms = await p99During(sleep(size.calmMs), write);
+      const began = performance.now();
+      const logins = Promise.allSettled(
+        names.map((name, i) => clients[i % CONNECTIONS]!.call(AUTH, "Authenticate", { name, password: PASSWORD }, PATIENT)),
+      ).then((all) => ({
+        seconds: (performance.now() - began) / 1_000,
+        failures: all.filter(({ status }) => status === "rejected").length,
+      }));
+      results.push({ p99Ms: await p99During(logins, write), calmP99Ms, ...(await logins) });
+    }
+    return results;
+  } finally {
+    for (const end of endings) await end();
+  }
+}
+
+/** Writes one value after another until `time` has passed. Resolves with their p99 in milliseconds. */
+async function p99During(time: Promise<unknown>, write: () => Promise<unknown>): Promise<number> {
+  let isOver = false;
+  void time.then(() => (isOver = true));
+  const times: number[] = [];
+  do {
+    const began = performance.now();
+    await write();
+    times.push(performance.now() - began);
+    await sleep(WRITE_PAUSE_MS);
+  } while (!isOver);
+  return times.toSorted((a, b) => a - b)[Math.floor(times.length * 0.99)]!;
+}

@@ -1,0 +1,155 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { request, type IncomingMessage } from "node:http";
+import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { hashPassword } from "../../client/auth/passwords.ts";
+import { serve } from "../../server/index.ts";
+import { WireClient } from "../../server/test/wire.ts";
+import { MEMBER_TLS } from "../../transport/test/certificates.ts";
+import type { AuthOptions } from "./login-options.ts";
+import {
+  AUTH,
+  BAD_TOKEN,
+  DENIED,
+  logIn,
+  NO_USER,
+  outcomeOf,
+  readWith,
+  startWithAccounts,
+  WRONG,
+} from "./test/served-accounts.ts";
+
+const TOO_MANY = "8 etcdserver: too many requests";
+
+/** Returns the processor time of the whole process, in milliseconds. Other processes do not change it. */
+async function processorMs(work: () => Promise<unknown>): Promise<number> {
+  const before = process.cpuUsage();
+  await work();
+  const { user, system } = process.cpuUsage(before);
+  return (user + system) / 1_000;
+}
+
+test("a token is taken from the headers as etcd takes it", async (t) => {
+  const { client } = await startWithAccounts(t);
+  const token = await logIn(client, "ann");
+  assert.match(token, /^[a-zA-Z]{16}\.\d+$/);
+  const rows: readonly (readonly [readonly string[], string])[] = [
+    [["token", token], "ok"],
+    [["token", `Bearer ${token}`], "ok"],
+    [["authorization", token], "ok"],
+    [["authorization", `Bearer ${token}`], "ok"],
+    [["authorization", `bearer ${token}`], BAD_TOKEN],
+    [["authorization", `Basic ${token}`], BAD_TOKEN],
+    [["token", ""], BAD_TOKEN],
+    [["token", "abcdefghijklmnop.1"], BAD_TOKEN],
+    [["token", token, "token", "junk"], "ok"],
+    [["token", "junk", "authorization", token], BAD_TOKEN],
+    [[], NO_USER],
+  ];
+  for (const [headers, expected] of rows) assert.equal(await readWith(client, headers), expected, headers.join(" "));
+});
+
+test("with auth off any token is fine, and old tokens are bad when it is on again", async (t) => {
+  const { client, engine } = await startWithAccounts(t);
+  const token = await logIn(client, "ann");
+  assert.equal(await readWith(client, token), "ok");
+  await engine.auth.disable();
+  for (const any of [token, "junk", ""]) assert.equal(await readWith(client, any, "b"), "ok");
+  assert.equal(await outcomeOf(logIn(client, "ann")), "9 etcdserver: authentication is not enabled");
+  await engine.auth.enable();
+  for (const old of [token, "junk"]) assert.equal(await readWith(client, old), BAD_TOKEN);
+});
+
+test("equal logins share one bcrypt, later ones need none, and a missing user costs as much as a wrong password", async (t) => {
+  const { client, engine } = await startWithAccounts(t);
+  await engine.auth.addUser({ name: "bob", password: "bob" });
+  await engine.auth.addUser({ name: "keyless" });
+  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+  t.after(() => server.close({ timeoutMs: 0 }));
+  const usual = new WireClient(t, server.addresses[0]!);
+  const many = (to: WireClient, name: string) => Promise.all(Array.from({ length: 30 }, () => logIn(to, name)));
+  await Promise.all([many(client, "ann"), many(usual, "ann")]); // This starts the threads, and warms up.
+  const costOf = (name: string) => processorMs(async () => assert.equal(await outcomeOf(logIn(usual, name, "wrong")), WRONG));
+  const wrongMs = await costOf("bob");
+  for (const name of ["nobody", "keyless"]) assert.ok((await costOf(name)) > wrongMs / 4, name);
+  assert.ok((await processorMs(() => many(usual, "bob"))) < 8 * wrongMs);
+  const oneByOneMs = await processorMs(async () => {
+    for (let i = 0; i < 20; i++) await logIn(usual, "bob");
+  });
+  assert.ok(oneByOneMs < 8 * wrongMs);
+  for (const password of ["", "bob\0", "bob".repeat(30)]) assert.equal(await outcomeOf(logIn(usual, "bob", password)), WRONG);
+});
+
+test("a new password ends the remembered one, and a login that it overtakes gives no good token", async (t) => {
+  const { client } = await startWithAccounts(t);
+  const asRoot = { headers: ["token", await logIn(client, "root")] };
+  const change = (hash: string) =>
+    client.call(AUTH, "UserChangePassword", { name: "ann", hashedPassword: Buffer.from(hash).toString("base64") }, asRoot);
+  const [slow, fast] = await Promise.all([hashPassword("slow", 11), hashPassword("fast", 4)]);
+  const token = await logIn(client, "ann");
+  await change(slow);
+  assert.equal(await readWith(client, token), BAD_TOKEN);
+  const overtaken = logIn(client, "ann", "slow").catch(() => "none");
+  await sleep(30);
+  await change(fast);
+  assert.equal(await readWith(client, await overtaken), BAD_TOKEN);
+  for (const old of ["ann", "slow"]) assert.equal(await outcomeOf(logIn(client, "ann", old)), WRONG);
+  assert.equal(await readWith(client, await logIn(client, "ann", "fast")), "ok");
+});
+
+test("the common name of a certificate, or a chosen alternative name, is a user, unless there is a token", async (t) => {
+  const { client, engine } = await startWithAccounts(t);
+  const { cert, key, ca } = MEMBER_TLS as Readonly<Record<"cert" | "key" | "ca", string>>;
+  const start = async (auth: AuthOptions): Promise<WireClient> => {
+    const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, tls: { cert, key, ca }, auth });
+    t.after(() => server.close({ timeoutMs: 0 }));
+    return new WireClient(t, server.addresses[0]!, { cert, key, ca });
+  };
+  const [byCn, byDns, byUri, byNone] = await Promise.all(
+    ([undefined, "dns", "uri", "none"] as const).map((certificateUser) => start({ certificateUser })),
+  );
+  const all = () => Promise.all([byCn!, byDns!, byUri!, byNone!].map((each) => readWith(each, [], "b")));
+  await engine.auth.addUser({ name: "member", roles: ["root"] });
+  assert.deepEqual(await all(), ["ok", DENIED, DENIED, NO_USER]);
+  assert.equal(await readWith(byCn!, await logIn(client, "ann"), "b"), DENIED);
+  assert.equal(await readWith(byCn!, "junk", "b"), BAD_TOKEN);
+  await engine.auth.deleteUser("member");
+  await engine.auth.addUser({ name: "localhost", roles: ["root"] });
+  assert.deepEqual(await all(), [DENIED, "ok", DENIED, NO_USER]);
+});
+
+describe("as time passes", { concurrency: true }, () => {
+  test("a simple token lives while it is used, also at a server that never sees it, and ends when it is idle", async (t) => {
+    const { client, engine } = await startWithAccounts(t, { tokenTtlMs: 1_000 });
+    const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, auth: { tokenTtlMs: 1_000 } });
+    t.after(() => server.close({ timeoutMs: 0 }));
+    const other = new WireClient(t, server.addresses[0]!);
+    const [used, idle] = [await logIn(client, "ann"), await logIn(client, "ann")];
+    assert.equal(await readWith(other, idle), "ok");
+    for (let i = 0; i < 11; i++) assert.equal(await sleep(200).then(() => readWith(client, used)), "ok");
+    assert.equal(await readWith(other, used), "ok");
+    assert.deepEqual([await readWith(client, idle), await readWith(other, idle)], [BAD_TOKEN, BAD_TOKEN]);
+  });
+
+  test("wrong passwords slow one user at one address, even if the guesser does not wait for the answers", async (t) => {
+    const { client, address } = await startWithAccounts(t);
+    await logIn(client, "root");
+    const controller = new AbortController();
+    const guess = (password: string) => outcomeOf(client.call(AUTH, "Authenticate", { name: "root", password }, controller));
+    const guesses = Array.from({ length: 14 }, (_, i) => guess(`guess ${i}`));
+    assert.deepEqual(await Promise.all([guesses[0], guesses[13]]), [WRONG, TOO_MANY]);
+    controller.abort();
+    const right = outcomeOf(logIn(client, "root"));
+    assert.equal(await outcomeOf(logIn(client, "ann")), "ok");
+    // Only Linux has further addresses on the loopback device by itself.
+    if (process.platform === "linux") {
+      const post = request(`http://${address}/v3/auth/authenticate`, { method: "POST", localAddress: "127.0.0.2", agent: false });
+      const [response] = (await once(post.end(JSON.stringify({ name: "root", password: "root" })), "response")) as [
+        IncomingMessage,
+      ];
+      assert.equal(response.resume().statusCode, 200);
+    }
+    assert.notEqual(await Promise.race([right, sleep(300, "waits")]), "ok");
+  });
+});

@@ -1,0 +1,113 @@
+/**
+ * Signed tokens (JWT) with etcd's claims: `username`, `revision` and `exp`. Each member checks them
+ * alone, and they outlive restarts.
+ */
+import type { JWTPayload } from "jose";
+import type { Asker } from "../../client/auth/fair-turns.ts";
+import type { Gate } from "../../client/auth/gate.ts";
+import { createCaller, isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
+import { messageOf } from "../../errors.ts";
+import type { Clock, Timer } from "../../host/clock.ts";
+import { etcdError } from "../etcd-errors.ts";
+import type { Signatures } from "./signatures.ts";
+import { TokenKeys, type AcceptedKey, type KeySource, type TokenAlgorithm } from "./token-keys.ts";
+import { badToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
+
+const LOOK_MS = 5_000;
+/**
+ * A token of an unknown key makes this thread look at the files at once, because another thread or
+ * member may have seen them first. Strangers can cause that only this often.
+ */
+const LOOK_PAUSE_MS = 100;
+
+export interface SignedTokenParts {
+  readonly gate: Gate;
+  readonly clock: Clock;
+  readonly signatures: Signatures;
+  readonly source: KeySource;
+  readonly ttlMs: number;
+  readonly warn: LoginWarning;
+}
+
+export class SignedTokens implements OwnTokens {
+  readonly #parts: SignedTokenParts;
+  readonly #algorithm: TokenAlgorithm;
+  readonly #keys: TokenKeys;
+  #lookedAt = -Infinity;
+  #timer: Timer | undefined;
+
+  constructor(parts: SignedTokenParts) {
+    this.#parts = parts;
+    this.#algorithm = parts.source.algorithm;
+    this.#keys = new TokenKeys(parts.source, parts.ttlMs);
+    this.#lookLater();
+  }
+
+  async issue({ user, revision }: Caller, asker: Asker): Promise<string> {
+    const { signatures, clock, ttlMs } = this.#parts;
+    const key = this.#keys.signing;
+    if (key === undefined) throw etcdError("verifyOnly");
+    return signatures.run(asker, ({ SignJWT }) =>
+      new SignJWT({ username: user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000) })
+        .setProtectedHeader({ alg: this.#algorithm, typ: "JWT" })
+        .sign(key),
+    );
+  }
+
+  async verify(token: string, asker: Asker): Promise<KnownToken> {
+    const { gate, clock } = this.#parts;
+    const tried = this.#keys.accepted;
+    let found = await this.#open(token, tried, asker);
+    if (found === undefined && clock.now() - this.#lookedAt >= LOOK_PAUSE_MS) this.#look();
+    if (found === undefined && this.#keys.accepted !== tried) found = await this.#open(token, this.#keys.accepted, asker);
+    if (found === undefined) throw badToken("it has expired, or no key of this member has signed it");
+    const { username: user, revision, exp } = found.claims;
+    if (!isAccountName(user) || typeof revision !== "number" || !Number.isSafeInteger(revision) || revision < 1)
+      throw badToken("it lacks the claims username and revision");
+    if (revision > gate.accounts.revision) await gate.catchUp();
+    // No new password could end a token that is ahead of the cluster.
+    if (revision > gate.accounts.revision) throw badToken("its revision is one that this cluster has not reached");
+    const { key } = found;
+    const endsAtMs = exp! * 1_000;
+    return { caller: createCaller({ user, revision }), endsAtMs, use: () => clock.wallNow() < Math.min(endsAtMs, key.endsAtMs) };
+  }
+
+  close(): void {
+    this.#timer?.cancel();
+  }
+
+  #open(
+    token: string,
+    keys: readonly AcceptedKey[],
+    asker: Asker,
+  ): Promise<{ claims: JWTPayload; key: AcceptedKey } | undefined> {
+    const { signatures, clock } = this.#parts;
+    return signatures.run(asker, async ({ jwtVerify }) => {
+      const wallMs = clock.wallNow();
+      const terms = { algorithms: [this.#algorithm], requiredClaims: ["exp"], currentDate: new Date(wallMs) };
+      for (const key of keys.filter(({ endsAtMs }) => endsAtMs > wallMs)) {
+        const result = await jwtVerify(token, key.key, terms).catch(() => undefined);
+        if (result !== undefined) return { claims: result.payload, key };
+      }
+      return undefined;
+    });
+  }
+
+  #look(): void {
+    const { clock, warn } = this.#parts;
+    this.#lookedAt = clock.now();
+    try {
+      this.#keys.look(clock.wallNow());
+    } catch (error) {
+      warn("the new key files for tokens are not used, and the old keys stay", messageOf(error));
+    }
+  }
+
+  #lookLater(): void {
+    this.#timer = this.#parts.clock.setTimer(LOOK_MS, () => {
+      this.#look();
+      this.#lookLater();
+    });
+    this.#timer.unref?.();
+  }
+}

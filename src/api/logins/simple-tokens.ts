@@ -1,0 +1,121 @@
+/**
+ * Etcd's simple tokens: 16 random letters, a dot, and an index of the log. Only a digest of the
+ * letters goes through the log, so nobody who reads a disk learns a token. Every thread of every
+ * member hears of it there, and keeps it in memory until it has not been used for a while.
+ *
+ * A thread sees only its own uses. So it announces a token that is in use again from time to time,
+ * and the client can still turn to another member after hours.
+ */
+import { createHash, randomInt } from "node:crypto";
+import type { Gate } from "../../client/auth/gate.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Clock } from "../../host/clock.ts";
+import { badToken, type KnownToken, type OwnTokens } from "./tokens.ts";
+
+const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+const LETTER_COUNT = 16;
+const FORM = /^[a-zA-Z]{16}\.\d{1,20}$/;
+/** Etcd looks for idle tokens once a second. So its tokens outlive their time by a part of a second. */
+const GRACE_MS = 750;
+/** A token in use is announced again after this part of its life. */
+const ANNOUNCED_SHARE = 0.25;
+/** Beyond these numbers, the token that was announced longest ago is forgotten. Its client logs in again. */
+const TOKENS_MAX = 100_000;
+const USER_TOKENS_MAX = 10_000;
+
+interface SimpleToken {
+  readonly caller: Caller;
+  /** Both are readings of the monotonic clock. */
+  usedAt: number;
+  announcedAt: number;
+}
+
+export class SimpleTokens implements OwnTokens {
+  readonly #gate: Gate;
+  readonly #clock: Clock;
+  readonly #ttlMs: number;
+  /** Both have digests, and the one that was announced longest ago comes first. */
+  readonly #tokens = new Map<string, SimpleToken>();
+  readonly #ofUsers = new Map<string, Set<string>>();
+  readonly close: () => void;
+
+  constructor(gate: Gate, clock: Clock, ttlMs: number) {
+    this.#gate = gate;
+    this.#clock = clock;
+    this.#ttlMs = ttlMs;
+    this.close = gate.onLogin((caller, digest, ageMs) => this.#note(caller, digest, ageMs));
+  }
+
+  async issue(caller: Caller): Promise<string> {
+    const letters = Array.from({ length: LETTER_COUNT }, () => LETTERS[randomInt(LETTERS.length)]).join("");
+    const digest = digestOf(letters);
+    const index = await this.#gate.announce(caller, digest);
+    this.#note(caller, digest, 0);
+    return `${letters}.${index}`;
+  }
+
+  async verify(text: string): Promise<KnownToken> {
+    if (!FORM.test(text)) throw badToken("it does not have the form of a token");
+    const digest = digestOf(text.slice(0, LETTER_COUNT));
+    // This member may not yet have applied the entry that has announced the token.
+    if (!this.#isAlive(this.#tokens.get(digest))) await this.#gate.catchUp();
+    const token = this.#tokens.get(digest);
+    if (!this.#isAlive(token)) throw badToken("it is not known, or has not been used for too long");
+    const [clock, ttlMs] = [this.#clock, this.#ttlMs];
+    return {
+      caller: token.caller,
+      get endsAtMs() {
+        return clock.wallNow() + ttlMs;
+      },
+      use: () => this.#use(digest, token),
+    };
+  }
+
+  #isAlive(token: SimpleToken | undefined, now = this.#clock.now()): token is SimpleToken {
+    return token !== undefined && now - token.usedAt < this.#ttlMs + GRACE_MS;
+  }
+
+  #use(digest: string, token: SimpleToken): boolean {
+    const now = this.#clock.now();
+    if (!this.#isAlive(token, now)) return false;
+    token.usedAt = now;
+    if (now - token.announcedAt >= this.#ttlMs * ANNOUNCED_SHARE) {
+      token.announcedAt = now;
+      // If this fails, the token still works here, and a later use tries again.
+      this.#gate.announce(token.caller, digest).catch(() => {});
+    }
+    return true;
+  }
+
+  #note(caller: Caller, digest: string, ageMs: number): void {
+    const at = this.#clock.now() - ageMs;
+    const token = this.#tokens.get(digest) ?? { caller, usedAt: at, announcedAt: at };
+    token.usedAt = Math.max(token.usedAt, at);
+    token.announcedAt = Math.max(token.announcedAt, at);
+    if (!this.#isAlive(token)) return;
+    const ofUser = this.#ofUsers.get(caller.user) ?? new Set();
+    this.#tokens.delete(digest);
+    ofUser.delete(digest);
+    this.#tokens.set(digest, token);
+    this.#ofUsers.set(caller.user, ofUser.add(digest));
+    if (ofUser.size > USER_TOKENS_MAX) this.#forget(ofUser.values().next().value!);
+    for (const [oldest, its] of this.#tokens) {
+      if (this.#tokens.size <= TOKENS_MAX && this.#isAlive(its)) break;
+      this.#forget(oldest);
+    }
+  }
+
+  #forget(digest: string): void {
+    const token = this.#tokens.get(digest)!;
+    const ofUser = this.#ofUsers.get(token.caller.user)!;
+    token.usedAt = -Infinity;
+    this.#tokens.delete(digest);
+    ofUser.delete(digest);
+    if (ofUser.size === 0) this.#ofUsers.delete(token.caller.user);
+  }
+}
+
+/** The letters have 91 random bits, so a fast hash is enough. */
+function digestOf(letters: string): string {
+  return createHash("sha256").update(letters).digest("base64url");
+}

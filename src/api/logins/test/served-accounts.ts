@@ -1,0 +1,49 @@
+/** A real server with auth on, for the tests of logins. */
+import { RpcError } from "../../../rpc/index.ts";
+import type { ServeOptions } from "../../../server/index.ts";
+import { bytes, startServed, type Ending, type WireClient } from "../../../server/test/wire.ts";
+import type { AuthOptions } from "../login-options.ts";
+
+export const AUTH = "etcdserverpb.Auth";
+export const BAD_TOKEN = "16 etcdserver: invalid auth token";
+export const DENIED = "7 etcdserver: permission denied";
+export const NO_USER = "3 etcdserver: user name is empty";
+export const WRONG = "3 etcdserver: authentication failed, invalid user ID or password";
+
+/** Adds root, and ann, whose role "readers" may read the key "a". Each password is the user's name. Enables auth. */
+export async function addAccounts(client: WireClient): Promise<void> {
+  for (const name of ["root", "ann"]) await client.call(AUTH, "UserAdd", { name, password: name });
+  await client.call(AUTH, "RoleAdd", { name: "readers" });
+  await client.call(AUTH, "RoleGrantPermission", { name: "readers", perm: { key: bytes("a") } });
+  await client.call(AUTH, "UserGrantRole", { user: "ann", role: "readers" });
+  await client.call(AUTH, "UserGrantRole", { user: "root", role: "root" });
+  await client.call(AUTH, "AuthEnable", {});
+}
+
+export async function startWithAccounts(
+  context: Ending,
+  auth: AuthOptions = {},
+  more: ServeOptions = {},
+): ReturnType<typeof startServed> {
+  const served = await startServed(context, { auth: { bcryptCost: 4, ...auth }, ...more });
+  await addAccounts(served.client);
+  return served;
+}
+
+export async function logIn(client: WireClient, name: string, password: string = name): Promise<string> {
+  return (await client.call(AUTH, "Authenticate", { name, password })).token;
+}
+
+/** Resolves with "ok", or with the code and the text of the error. */
+export function outcomeOf(call: Promise<unknown>): Promise<string> {
+  return call.then(
+    () => "ok",
+    (error: unknown) => (RpcError.is(error) ? `${error.code} ${error.message}` : String(error)),
+  );
+}
+
+/** Reads a key with a token, or with these headers. */
+export function readWith(client: WireClient, token: string | readonly string[], key = "a"): Promise<string> {
+  const headers = typeof token === "string" ? ["token", token] : token;
+  return outcomeOf(client.call("etcdserverpb.KV", "Range", { key: bytes(key) }, { headers }));
+}

@@ -1,0 +1,186 @@
+/**
+ * The keys of signed tokens, in the forms of etcd's files. The files may be replaced while the
+ * server runs. A key that has left them is still accepted for the life of one token.
+ */
+import { createPrivateKey, createPublicKey, createSecretKey, type KeyObject } from "node:crypto";
+import { readFileSync, statSync } from "node:fs";
+import path from "node:path";
+import { isPem } from "../../client/certificates/certificate.ts";
+import { checkChoice, checkOptions } from "../../client/checks.ts";
+import { invalidArgument, messageOf } from "../../errors.ts";
+
+/** The kind of key that each algorithm needs. For ECDSA it is the name of the curve. */
+const KEY_KINDS = {
+  RS256: "rsa",
+  RS384: "rsa",
+  RS512: "rsa",
+  PS256: "rsa",
+  PS384: "rsa",
+  PS512: "rsa",
+  ES256: "prime256v1",
+  ES384: "secp384r1",
+  ES512: "secp521r1",
+  EdDSA: "ed25519",
+  HS256: "secret",
+  HS384: "secret",
+  HS512: "secret",
+} as const;
+
+export type TokenAlgorithm = keyof typeof KEY_KINDS;
+
+/** The names of the algorithms, as tokens and etcd's `sign-method` write them. */
+export const TOKEN_ALGORITHMS = Object.keys(KEY_KINDS) as readonly TokenAlgorithm[];
+
+/** How tokens are signed. A key is a path, PEM text, or bytes. Files are read again every 5 seconds. */
+export interface SignedTokenOptions {
+  /** Tokens with any other algorithm are refused. */
+  readonly algorithm: TokenAlgorithm;
+  /** The key that signs. For HMAC it is the secret, of 32 bytes or more. Without it, nobody can log in here. */
+  readonly privateKey?: string | Uint8Array | undefined;
+  /** Up to 8 public keys or certificates whose tokens are accepted. Default: that of `privateKey`. */
+  readonly publicKey?: string | Uint8Array | undefined;
+}
+
+/** One key as it was read at the start, and its file if that can be read again. */
+interface KeyPart {
+  readonly bytes: Uint8Array;
+  readonly file: string | undefined;
+}
+
+export interface KeySource {
+  readonly algorithm: TokenAlgorithm;
+  readonly privateKey: KeyPart | undefined;
+  readonly publicKey: KeyPart | undefined;
+}
+
+/** A key whose tokens are accepted until `endsAtMs` of the wall clock. */
+export interface AcceptedKey {
+  readonly key: KeyObject;
+  endsAtMs: number;
+}
+
+const OPTION = "auth.signedTokens";
+const KNOWN = new Set(["algorithm", "privateKey", "publicKey"]);
+const FILE_BYTES_MAX = 65_536;
+/** A bad token is tried with each key. The keys that have left the files have the same bound. */
+const KEYS_MAX = 8;
+/** RFC 7518 asks for these sizes. Whoever has one token could try out all short secrets. */
+const SECRET_BYTES_MIN = 32;
+const RSA_BITS_MIN = 2_048;
+const PEM_BLOCK = /-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----/g;
+
+/** Reads and checks the keys. Throws INVALID_ARGUMENT. */
+export function resolveKeySource(options: SignedTokenOptions): KeySource {
+  checkOptions(options, KNOWN, OPTION);
+  const { algorithm } = options;
+  checkChoice(algorithm ?? "", `${OPTION}.algorithm`, TOKEN_ALGORITHMS);
+  const privateKey = readPart(options.privateKey, `${OPTION}.privateKey`);
+  const source = { algorithm, privateKey, publicKey: readPart(options.publicKey, `${OPTION}.publicKey`) };
+  parseKeys(source);
+  return source;
+}
+
+function readPart(given: string | Uint8Array | undefined, argument: string): KeyPart | undefined {
+  if (given === undefined) return undefined;
+  if (given instanceof Uint8Array) return { bytes: Uint8Array.from(given), file: undefined };
+  if (typeof given !== "string") throw invalidArgument(argument, "it must be a path, PEM or bytes");
+  if (isPem(given)) return { bytes: new TextEncoder().encode(given), file: undefined };
+  try {
+    const found = statSync(given);
+    if (found.size > FILE_BYTES_MAX) throw new RangeError("it is larger than 64 KiB");
+    // What was read from a pipe is gone, and reading it again would block.
+    return { bytes: Uint8Array.from(readFileSync(given)), file: found.isFile() ? path.resolve(given) : undefined };
+  } catch (cause) {
+    // The error does not repeat the text, which may be a secret that was given in place of a path.
+    throw invalidArgument(argument, `its file cannot be read: ${(cause as NodeJS.ErrnoException).code ?? messageOf(cause)}`);
+  }
+}
+
+function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: KeyObject | undefined; accepted: KeyObject[] } {
+  if (KEY_KINDS[algorithm] === "secret") {
+    if (privateKey === undefined || privateKey.bytes.length < SECRET_BYTES_MIN)
+      throw invalidArgument(`${OPTION}.privateKey`, `${algorithm} needs a secret of at least ${SECRET_BYTES_MIN} bytes`);
+    const secret = createSecretKey(privateKey.bytes);
+    return { signing: secret, accepted: [secret] };
+  }
+  const signing = privateKey && parseKey(algorithm, "privateKey", () => createPrivateKey(Buffer.from(privateKey.bytes)));
+  const own = signing && createPublicKey(signing);
+  if (publicKey === undefined) {
+    if (own === undefined) throw invalidArgument(OPTION, "it needs privateKey or publicKey");
+    return { signing, accepted: [own] };
+  }
+  const text = Buffer.from(publicKey.bytes).toString("latin1");
+  const blocks = text.match(PEM_BLOCK) ?? [];
+  if (blocks.length === 0 || blocks.length > KEYS_MAX || blocks.length !== text.split("-----BEGIN").length - 1)
+    throw invalidArgument(`${OPTION}.publicKey`, `it must have 1 to ${KEYS_MAX} whole keys as PEM`);
+  const accepted = blocks.map((block) => parseKey(algorithm, "publicKey", () => createPublicKey(block)));
+  if (own !== undefined && !accepted.some((key) => key.equals(own)))
+    throw invalidArgument(`${OPTION}.publicKey`, "none of its keys belongs to the private key");
+  return { signing, accepted };
+}
+
+function parseKey(algorithm: TokenAlgorithm, name: string, parse: () => KeyObject): KeyObject {
+  let key: KeyObject;
+  try {
+    key = parse();
+  } catch (cause) {
+    throw invalidArgument(`${OPTION}.${name}`, `it is no key as PEM: ${messageOf(cause)}`);
+  }
+  const { namedCurve, modulusLength = RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
+  const kind = namedCurve ?? key.asymmetricKeyType;
+  if (kind !== KEY_KINDS[algorithm])
+    throw invalidArgument(`${OPTION}.${name}`, `${algorithm} needs a key of the kind ${KEY_KINDS[algorithm]}, not ${kind}`);
+  if (modulusLength < RSA_BITS_MIN) throw invalidArgument(`${OPTION}.${name}`, `it must have at least ${RSA_BITS_MIN} bits`);
+  return key;
+}
+
+/** The keys of one thread. It has no timer. Its caller tells it the time of the wall clock. */
+export class TokenKeys {
+  /** The key that signs new tokens. */
+  signing: KeyObject | undefined;
+  /** The keys of the files come first. Some of the others may have ended. */
+  accepted: readonly AcceptedKey[] = [];
+  readonly #ttlMs: number;
+  #source: KeySource;
+
+  constructor(source: KeySource, ttlMs: number) {
+    this.#ttlMs = ttlMs;
+    this.#source = source;
+    try {
+      // A thread that is started again must not bring back a key that has left the files long ago.
+      this.#take(reread(source), 0);
+    } catch {
+      this.#take(source, 0);
+    }
+  }
+
+  /**
+   * Reads the files again, and tells whether they have changed. Throws INVALID_ARGUMENT if they
+   * are not valid or do not fit together, and keeps the old keys.
+   */
+  look(wallMs: number): boolean {
+    const found = reread(this.#source);
+    const isSame = (part: "privateKey" | "publicKey"): boolean =>
+      found[part] === undefined || Buffer.compare(found[part].bytes, this.#source[part]!.bytes) === 0;
+    if (isSame("privateKey") && isSame("publicKey")) return false;
+    this.#take(found, wallMs);
+    return true;
+  }
+
+  #take(source: KeySource, wallMs: number): void {
+    const { signing, accepted } = parseKeys(source);
+    for (const old of this.accepted) old.endsAtMs = Math.min(old.endsAtMs, wallMs + this.#ttlMs);
+    const left = this.accepted.filter((old) => old.endsAtMs > wallMs && !accepted.some((key) => key.equals(old.key)));
+    this.accepted = [...accepted.map((key) => ({ key, endsAtMs: Infinity })), ...left.slice(0, KEYS_MAX)];
+    this.signing = signing;
+    this.#source = source;
+  }
+}
+
+function reread(source: KeySource): KeySource {
+  const again = (name: "privateKey" | "publicKey"): KeyPart | undefined => {
+    const file = source[name]?.file;
+    return file === undefined ? source[name] : readPart(file, `${OPTION}.${name}`);
+  };
+  return { algorithm: source.algorithm, privateKey: again("privateKey"), publicKey: again("publicKey") };
+}

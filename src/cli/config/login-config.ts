@@ -1,0 +1,73 @@
+/** Turns settings into the option `auth` of serve(): tokens, passwords, and users by certificate. */
+import { TOKEN_TTLS, type AuthOptions, type OidcOptions } from "../../api/logins/login-options.ts";
+import type { SignedTokenOptions } from "../../api/logins/token-keys.ts";
+import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
+import { durationMs } from "../duration.ts";
+import { usageError } from "../exit.ts";
+import type { SettingsReader } from "./settings-reader.ts";
+
+const JWT_PARTS: readonly string[] = ["sign-method", "priv-key", "pub-key", "ttl"];
+
+/** Throws ExitError (usage). */
+export function authOptionsOf(settings: SettingsReader): AuthOptions {
+  const certificateUser = settings.text("client-cert-user") as AuthOptions["certificateUser"];
+  if ((certificateUser ?? "none") !== "none" && settings.text("trusted-ca-file") === undefined)
+    throw usageError("client-cert-user is given: trusted-ca-file is needed too");
+  return {
+    ...tokensOf(settings),
+    oidc: oidcOf(settings),
+    bcryptCost: costOf(settings),
+    // As with etcd, trusted-ca-file alone lets certificates in, and makes none of them a user.
+    certificateUser: certificateUser ?? (settings.flag("client-cert-auth") ? "cn" : "none"),
+    endStreamsWithToken: settings.flag("auth-token-ends-streams"),
+  };
+}
+
+function tokensOf(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | "tokenTtlMs"> {
+  const [kind, ...pairs] = (settings.text("auth-token") ?? "simple").split(",");
+  if (kind === "simple") {
+    // 0 means the default, as with etcd.
+    const seconds = settings.number("auth-token-ttl", { max: TOKEN_TTLS.max / 1_000 }) ?? 0;
+    return { tokenTtlMs: seconds === 0 ? undefined : seconds * 1_000 };
+  }
+  if (kind !== "jwt") throw usageError("auth-token must begin with simple or jwt");
+  const parts = new Map<string, string>();
+  for (const pair of pairs) {
+    const [, name = "", value = ""] = /^([^=]*)=(.*)$/.exec(pair) ?? [];
+    if (!JWT_PARTS.includes(name) || parts.has(name))
+      throw usageError(`auth-token: after jwt, each of ${JWT_PARTS.join(", ")} may come once, as NAME=VALUE`);
+    if (value !== "") parts.set(name, value);
+  }
+  const ttl = parts.get("ttl");
+  return {
+    tokenTtlMs: ttl === undefined ? undefined : Math.ceil(durationMs(ttl, "ttl of auth-token")),
+    signedTokens: {
+      algorithm: parts.get("sign-method") as SignedTokenOptions["algorithm"],
+      privateKey: parts.get("priv-key"),
+      publicKey: parts.get("pub-key"),
+    },
+  };
+}
+
+/** A cost that bcrypt does not know means the default, as with etcd. */
+function costOf(settings: SettingsReader): number {
+  const { min, max, usual } = BCRYPT_COSTS;
+  const cost = settings.number("bcrypt-cost") ?? usual;
+  if (cost >= min && cost <= max) return cost;
+  settings.warn(`bcrypt-cost is ${cost}, which is not from ${min} to ${max}: this server uses ${usual}`);
+  return usual;
+}
+
+function oidcOf(settings: SettingsReader): OidcOptions | undefined {
+  const issuer = settings.text("oidc-issuer");
+  const audience = settings.text("oidc-audience");
+  const more = {
+    userClaim: settings.text("oidc-user-claim"),
+    rolesClaim: settings.text("oidc-roles-claim"),
+    allowRoot: settings.flag("oidc-allow-root") || undefined,
+    ca: settings.text("oidc-ca-file"),
+  };
+  if (issuer !== undefined && audience !== undefined) return { issuer, audience, ...more };
+  if ([issuer, audience, ...Object.values(more)].every((value) => value === undefined)) return undefined;
+  throw usageError("OpenID Connect needs both oidc-issuer and oidc-audience");
+}
