@@ -248,7 +248,7 @@ const ACTING: readonly Setting[] = [
     name: "auth-token",
     kind: "text",
     value: "KIND",
-    help: "Gives out these tokens: simple, or jwt,sign-method=ES256,priv-key=FILE and optionally pub-key=FILE and ttl=5m",
+    help: "Gives out these tokens: simple, or jwt,sign-method=ES256,priv-key=FILE[,pub-key=FILE][,ttl=5m]",
     otherwise: "simple",
   },
   {
