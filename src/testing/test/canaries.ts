@@ -520,8 +520,8 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "core/kv/state/state.ts",
-        find: "    if (before !== 0) this.leave(before);\n    return before;",
-        replace: "    return before;",
+        find: "    if (before !== 0) this.leave(before);\n    if (lease",
+        replace: "    if (lease",
       },
     ],
     profile: { ...LOSSY, workload: { ...CROWDED, ttlShare: 0.5 } },
@@ -647,9 +647,9 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "core/kv/machine/lease-changes.ts",
-        find: "const ttlMs = id === undefined ? 0 : this.#data.leases.renew(id, clockMs);",
+        find: "const ttlMs = id === undefined ||",
         replace:
-          "if (id !== undefined && !this.#data.leases.has(id)) this.#data.leases.add({ id, ttlMs: 500, dueMs: clockMs + 500, kind: 0 });\n      const ttlMs = id === undefined ? 0 : this.#data.leases.renew(id, clockMs);",
+          "if (id !== undefined && !this.#data.leases.has(id)) this.#data.leases.add({ id, ttlMs: 500, dueMs: clockMs + 500, kind: 0 });\n      const ttlMs = id === undefined ||",
       },
     ],
     profile: HOLDERS,
