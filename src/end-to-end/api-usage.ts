@@ -391,3 +391,22 @@ export async function remoteClient(): Promise<Client> {
   await connect({ endpoints: ["db-1:2379"], auth: { username: "app" } });
   return await connect("127.0.0.1:2379");
 }
+
+export async function users(engine: Engine): Promise<Client> {
+  const { auth } = engine;
+  await auth.addRole({ name: "billing", permissions: [{ access: "readwrite", target: { prefix: "billing/" } }] });
+  await auth.addUser({ name: "root", password: "secret", roles: ["root"] });
+  await auth.addUser({ name: "plugin" });
+  await auth.grantRole("plugin", "billing");
+  await auth.grantPermission("billing", { access: "read", target: "config/currency" });
+  await auth.revokePermission("billing", "config/currency");
+  // @ts-expect-error -- there is no such access
+  await auth.grantPermission("billing", { access: "delete", target: "a" });
+  await auth.changePassword("root", "another secret", { timeoutMs: 1_000 });
+  if (!(await auth.status()).enabled) await auth.enable();
+  for (const { name, roles } of await auth.users()) if (roles.includes("old")) await auth.revokeRole(name, "old");
+  for (const { name, permissions } of await auth.roles()) if (permissions.length === 0) await auth.deleteRole(name);
+  await auth.disable();
+  await auth.deleteUser("root");
+  return engine.as("plugin");
+}

@@ -124,7 +124,7 @@ test("a holder loses its lock and its lease with its right, and keeps its other 
 
 test("closing a user's client ends what it made, and nothing else", async (t) => {
   const { engine, user } = await open(t);
-  const [lock, lease] = await Promise.all([user.lock("rw/lock"), user.lease({ ttlMs: 60_000 })]);
+  const [lock, lease] = await Promise.all([user.lock("rw/lock"), user.lease({ ttlMs: 1_000 })]);
   const watched = assert.rejects(all(user.watch("r/a")), { code: "CLOSED" });
   await user.close();
   await Promise.all([watched, abortOf(lock.signal), abortOf(lease.signal)]);
