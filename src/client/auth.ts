@@ -11,13 +11,13 @@ export interface Permission {
   readonly target: Target;
 }
 
-export interface User {
+export interface AuthUser {
   readonly name: string;
   /** The names are sorted. The role "root" allows everything. */
   readonly roles: readonly string[];
 }
 
-export interface Role {
+export interface AuthRole {
   readonly name: string;
   readonly permissions: readonly Permission[];
 }
@@ -58,7 +58,7 @@ export interface Auth {
   changePassword(name: string, password: string, options?: CallOptions): Promise<void>;
   deleteUser(name: string, options?: CallOptions): Promise<void>;
   /** Returns all users, sorted by name. */
-  users(options?: CallOptions): Promise<readonly User[]>;
+  users(options?: CallOptions): Promise<readonly AuthUser[]>;
   grantRole(name: string, role: string, options?: CallOptions): Promise<void>;
   revokeRole(name: string, role: string, options?: CallOptions): Promise<void>;
 
@@ -69,7 +69,7 @@ export interface Auth {
   /** Also takes the role from all users. */
   deleteRole(name: string, options?: CallOptions): Promise<void>;
   /** Returns all roles, sorted by name. */
-  roles(options?: CallOptions): Promise<readonly Role[]>;
+  roles(options?: CallOptions): Promise<readonly AuthRole[]>;
   /** A permission for the same target is replaced: "read" and then "write" leaves only "write". */
   grantPermission(role: string, permission: Permission, options?: CallOptions): Promise<void>;
   /** The target must be that of a permission. A part of one cannot be revoked. */

@@ -139,7 +139,7 @@ export class Guard {
       if (refusal === undefined) return answer;
       // This releases the revision that the pieces would have been read at.
       if (answer instanceof LongMessage) void answer.pieces[Symbol.asyncIterator]().return?.();
-      throw refusal;
+      throw refusal as Error;
     });
   }
 

@@ -65,7 +65,7 @@ export function candidateKey(name: Uint8Array, lease: string): Uint8Array {
 }
 
 /** Tells whether the key and its lease are those of a candidate. */
-export function isCandidate(key: Uint8Array, lease: string | undefined): boolean {
+export function isCandidateKey(key: Uint8Array, lease: string | undefined): boolean {
   const ending = lease === undefined ? undefined : candidateKey(NOTHING, lease);
   return ending !== undefined && equalBytes(key.subarray(-ending.length), ending);
 }

@@ -2,7 +2,7 @@
  * The Lock service. A lock is held while its key exists, which is until Unlock is called or its
  * lease ends.
  */
-import { CANDIDATE_LEASE_TTL, candidateKey, isCandidate, stand, waitForTurn, withRoom } from "./lock-queue.ts";
+import { CANDIDATE_LEASE_TTL, candidateKey, isCandidateKey, stand, waitForTurn, withRoom } from "./lock-queue.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import type { ServiceHandlers } from "../handlers.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
@@ -26,7 +26,7 @@ export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.
       const kv = await new Promise<UnpackedKv | undefined>((take, reject) => {
         context.backend.read(request.key, "linearizable", { take, reject });
       }).catch((error: unknown) => Promise.reject(wireError(error) as Error));
-      if (kv === undefined || !isCandidate(request.key, kv.lease)) return { header: context.header() };
+      if (kv === undefined || !isCandidateKey(request.key, kv.lease)) return { header: context.header() };
       return context.write(
         caller,
         (batch) => batch.deleteKey(request.key),

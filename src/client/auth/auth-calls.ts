@@ -8,7 +8,7 @@ import { KEY_BYTES_MAX, NAME_LENGTH_MAX, ROLE_GRANTS_MAX, USER_ROLES_MAX } from 
 import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
-import type { Auth, AuthStatus, NewUser, Permission, Role, User } from "../auth.ts";
+import type { Auth, AuthStatus, NewUser, Permission, AuthRole, AuthUser } from "../auth.ts";
 import { namingAccount } from "../calls/account-errors.ts";
 import { toInterval, toKey } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/call-context.ts";
@@ -71,7 +71,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, () => ({ kind: "deleteUser", user: checkAccountName(name, "name") }));
   }
 
-  async users(options?: CallOptions): Promise<readonly User[]> {
+  async users(options?: CallOptions): Promise<readonly AuthUser[]> {
     const { texts } = await this.#list("users", options);
     const users = texts.map((text) => JSON.parse(text) as { readonly user: string; readonly roles: readonly string[] });
     return users.map(({ user, roles }) => ({ name: user, roles })).toSorted(byName);
@@ -97,7 +97,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, () => ({ kind: "deleteRole", role: checkAccountName(name, "name") }));
   }
 
-  async roles(options?: CallOptions): Promise<readonly Role[]> {
+  async roles(options?: CallOptions): Promise<readonly AuthRole[]> {
     const { texts } = await this.#list("roles", options);
     const roles = texts.map((text) => JSON.parse(text) as { readonly role: string; readonly grants: readonly Grant[] });
     return roles.map(({ role, grants }) => ({ name: role, permissions: grants.map(permissionOf) })).toSorted(byName);

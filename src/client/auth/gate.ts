@@ -11,7 +11,7 @@
  *      hears of no change, so it refuses all users after STALE_MS_MAX.
  */
 import { Accounts } from "../../core/kv/accounts/accounts.ts";
-import { parseJson } from "../../core/kv/accounts/ascii-json.ts";
+import { parseAsciiJson } from "../../core/kv/accounts/ascii-json.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { isJudged, judge, type Need } from "../../core/kv/accounts/judge.ts";
 import { assertInvariant, EngineError } from "../../errors.ts";
@@ -226,7 +226,8 @@ export class Gate {
     if (news.kind === "caughtUp") this.#doubt = "none";
     else if (news.kind === "copy") {
       this.accounts = new Accounts();
-      for (const text of news.texts) assertInvariant(this.accounts.restore(parseJson(text)), "a copy of accounts can be read");
+      for (const text of news.texts)
+        assertInvariant(this.accounts.restore(parseAsciiJson(text)), "a copy of accounts can be read");
       this.#doubt ??= news.doubt;
       this.#noteChange();
     } else {

@@ -1,7 +1,7 @@
 /** The changes of users and roles. Each is the value of one command, as JSON. */
 import { bytesOfMapKey } from "../../bytes.ts";
 import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
-import { asciiJson, fieldsOf, isListOf, parseJson } from "./ascii-json.ts";
+import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 import { isBound, isGrant, type Grant } from "./grants.ts";
 
@@ -32,7 +32,7 @@ export function packAccountChange(change: AccountChange): Uint8Array {
 
 /** Returns undefined if the bytes are no change. Fields that the change does not have are dropped. */
 export function readAccountChange(bytes: Uint8Array): AccountChange | undefined {
-  const { kind, user, role, hash, roles, grant, grants, key, end, digest } = fieldsOf(parseJson(bytes));
+  const { kind, user, role, hash, roles, grant, grants, key, end, digest } = parsedFields(parseAsciiJson(bytes));
   switch (kind) {
     case "enable":
     case "disable":

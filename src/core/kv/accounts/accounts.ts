@@ -7,7 +7,7 @@ import { isCount } from "../../count.ts";
 import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { isPasswordHash, type AccountChange } from "./account-change.ts";
-import { asciiJson, fieldsOf, isListOf } from "./ascii-json.ts";
+import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 import { compareGrants, isGrant, KeyCover, type Grant } from "./grants.ts";
 
@@ -187,7 +187,7 @@ export class Accounts {
 
   /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
   restore(parsed: unknown): boolean {
-    const { user, hash, since, roles, role, grants, revision, isEnabled, tokensFrom } = fieldsOf(parsed);
+    const { user, hash, since, roles, role, grants, revision, isEnabled, tokensFrom } = parsedFields(parsed);
     if (isAccountName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
     if (isAccountName(user)) {
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;

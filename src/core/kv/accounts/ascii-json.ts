@@ -10,7 +10,7 @@ export function asciiJson(value: unknown): string {
 }
 
 /** Returns undefined if the text is no JSON. */
-export function parseJson(text: string | Uint8Array): unknown {
+export function parseAsciiJson(text: string | Uint8Array): unknown {
   try {
     return JSON.parse(typeof text === "string" ? text : mapKey(text));
   } catch {
@@ -19,7 +19,7 @@ export function parseJson(text: string | Uint8Array): unknown {
 }
 
 /** Returns the fields of an object. Anything else has none. */
-export function fieldsOf(value: unknown): Readonly<Record<string, unknown>> {
+export function parsedFields(value: unknown): Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null ? (value as Record<string, unknown>) : {};
 }
 

@@ -4,7 +4,7 @@
  * take too much memory, the oldest is forgotten, on all members alike.
  */
 import { isCount } from "../../count.ts";
-import { asciiJson, fieldsOf, isListOf } from "./ascii-json.ts";
+import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 
 const PAGE_REVISIONS = 1_024;
@@ -78,7 +78,7 @@ export class Authors {
 
   /** Takes one parsed text of copy(). Returns false if no state could hold it. */
   restore(parsed: unknown): boolean {
-    const { page: number, names, places } = fieldsOf(parsed);
+    const { page: number, names, places } = parsedFields(parsed);
     if (!isCount(number) || number <= (this.#last?.number ?? -1) || !isListOf(names, PAGE_REVISIONS, isAccountName)) return false;
     if (typeof places !== "string" || places.length !== 2 * PAGE_REVISIONS) return false;
     const page = this.#addPage(number);

@@ -8,7 +8,7 @@
 import { ByteWriter, bytesOfMapKey, mapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { NAME_LENGTH_MAX, USER_ROLES_MAX } from "../limits.ts";
-import { asciiJson, isListOf, parseJson } from "./ascii-json.ts";
+import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
 /** What is known of a caller. */
 export interface CallerFacts {
@@ -57,7 +57,7 @@ export function isAccountName(name: unknown): name is string {
 }
 
 function parseCaller(text: string): Caller {
-  const parsed = parseJson(text);
+  const parsed = parseAsciiJson(text);
   const [user, flags, revision, roles] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
   if (!(user === "" || isAccountName(user)) || !isCount(flags) || !(revision === -1 || isCount(revision))) return UNREADABLE;
   if (roles !== undefined && !isListOf(roles, USER_ROLES_MAX, isAccountName)) return UNREADABLE;

@@ -4,7 +4,7 @@
  */
 import { bytesOfMapKey, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { asciiJson, fieldsOf, parseJson } from "../accounts/ascii-json.ts";
+import { asciiJson, parsedFields, parseAsciiJson } from "../accounts/ascii-json.ts";
 import { isAccountName } from "../accounts/caller.ts";
 import type { SnapshotBasis } from "../state/snapshot-basis.ts";
 import type { RevisionedData } from "../state/state.ts";
@@ -25,8 +25,8 @@ export function writeAccountRecord(writer: ByteWriter, text: string): void {
 
 /** Takes the JSON of one record. Returns false if no state could hold it. */
 export function restoreAccountRecord({ accounts, authors, sessions }: RevisionedData, json: Uint8Array): boolean {
-  const parsed = parseJson(json);
-  const { page, owner, high, low } = fieldsOf(parsed);
+  const parsed = parseAsciiJson(json);
+  const { page, owner, high, low } = parsedFields(parsed);
   if (owner === undefined) return page === undefined ? accounts.restore(parsed) : authors.restore(parsed);
   return isAccountName(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
 }
