@@ -20,7 +20,7 @@ export interface ServersOptions {
    */
   readonly flags?: (name: string) => readonly string[];
   /** Who is reached over https. Default: nobody. */
-  readonly tls?: "members" | "members and clients";
+  readonly tls?: "members" | "clients" | "members and clients";
   /** The beginning of the path of the directory that holds all data. */
   readonly directoryPrefix?: string;
   /** Called before the start, with each data directory and the list of the members. */
@@ -50,8 +50,8 @@ export class Servers {
     const { flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500"], tls, prepare } = options;
     const parent = mkdtempSync(options.directoryPrefix ?? path.join(tmpdir(), "servers-"));
     const addresses = (await freePorts(count * 2)).map((port) => `127.0.0.1:${port}`);
-    const peers = addresses.splice(count).map((address) => `${tls === undefined ? "http" : "https"}://${address}`);
-    const clients = addresses.map((address) => `${tls === "members and clients" ? "https" : "http"}://${address}`);
+    const peers = addresses.splice(count).map((address) => `${tls?.includes("members") ? "https" : "http"}://${address}`);
+    const clients = addresses.map((address) => `${tls?.includes("clients") ? "https" : "http"}://${address}`);
     const cluster = peers.map((peer, i) => `n${i + 1}=${peer}`).join(",");
     const directories = addresses.map((_, i) => path.join(parent, `n${i + 1}`));
     const servers = new Servers(addresses, directories, (i) => {

@@ -120,7 +120,8 @@ function rowOf(service: ServiceName, method: string): MethodRow {
   return (SERVICES[service] as unknown as Readonly<Record<string, MethodRow>>)[method]!;
 }
 
-function methodOf(service: ServiceName, name: string): Method<unknown, unknown> {
+/** Returns a method of the table as the gRPC client needs it. */
+export function methodOf(service: ServiceName, name: string): Method<unknown, unknown> {
   const [kind, request, response] = rowOf(service, name);
   return {
     path: `/${service}/${name}`,

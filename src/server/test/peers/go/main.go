@@ -4,9 +4,10 @@
 //	clientv3-peer ENDPOINT[,ENDPOINT...]
 //	clientv3-peer sync ENDPOINT
 //	clientv3-peer compete ENDPOINT
+//	clientv3-peer logins ENDPOINT
 //
 // The second form learns the endpoints of a cluster of three members from one of them, and uses each.
-// The third takes turns with other programs at a lock and an election.
+// The third takes turns with other programs at a lock and an election. The fourth logs in.
 package main
 
 import (
@@ -39,6 +40,11 @@ func must[T any](value T, err error) T {
 func main() {
 	if os.Args[1] == "compete" {
 		compete(os.Args[2])
+		return
+	}
+	if os.Args[1] == "logins" {
+		logins(os.Args[2])
+		fmt.Println("ok")
 		return
 	}
 	if os.Args[1] == "sync" {

@@ -36,7 +36,7 @@ import java.util.concurrent.atomic.AtomicInteger;
  * Uses a server as programs in Java do, through jetcd. If something is wrong, it prints a line that
  * says what, and exits with 1.
  *
- * <p>JetcdClient [compete] HOST:PORT
+ * <p>JetcdClient [compete | logins] HOST:PORT
  */
 public final class JetcdClient {
   private static final long WAIT_SECONDS = 15;
@@ -260,7 +260,52 @@ public final class JetcdClient {
     }
   }
 
+  private static Client logIn(String address, String user, String password) {
+    return Client.builder().endpoints("http://" + address).user(bytes(user)).password(bytes(password)).build();
+  }
+
+  /** Uses a server that has users. serve.auth-clients.process.test.ts says which users it has. */
+  private static void logins(String address) throws Exception {
+    refused("UNAUTHENTICATED", logIn(address, "app", "wrong").getKVClient().get(bytes("app/k")));
+    Client root = logIn(address, "root", "password of root");
+    Client app = logIn(address, "app", "password of app");
+    KV kv = app.getKVClient();
+    await(kv.put(bytes("app/k"), bytes("1")));
+    refused("permission denied", kv.get(bytes("other")));
+
+    // A change of the password ends the token, even if the password is the same.
+    await(root.getAuthClient().userChangePassword(bytes("app"), bytes("password of app")));
+    check(await(kv.get(bytes("app/k"))).getCount() == 1, "a read after the token has ended");
+
+    long one = await(app.getLeaseClient().grant(60)).getID();
+    long two = await(app.getLeaseClient().grant(60)).getID();
+    var held = await(app.getLockClient().lock(bytes("app/lock"), one));
+    var waits = app.getLockClient().lock(bytes("app/lock"), two);
+    check(await(app.getLeaseClient().keepAliveOnce(one)).getTTL() == 60 && !waits.isDone(), "a lock that is held");
+    await(app.getLockClient().unlock(held.getKey()));
+    await(waits);
+    refused("permission denied", app.getLockClient().lock(bytes("other"), one));
+
+    BlockingQueue<WatchResponse> told = new LinkedBlockingQueue<>();
+    BlockingQueue<Throwable> failures = new LinkedBlockingQueue<>();
+    long revision = await(root.getKVClient().put(bytes("news"), bytes("1"))).getHeader().getRevision();
+    var options = WatchOption.builder().withRevision(revision).build();
+    app.getWatchClient().watch(bytes("news"), options, Watch.listener(told::add, failures::add));
+    check(take(told).getEvents().size() == 1, "an event");
+    await(root.getAuthClient().userRevokeRole(bytes("app"), bytes("news")));
+    if (System.getenv("IS_REAL_ETCD") != null) return;
+    await(root.getKVClient().put(bytes("news"), bytes("2")));
+    Throwable failure = take(failures);
+    check(failure.getMessage().contains("permission denied") && told.isEmpty(), "the end of the watch", failure);
+  }
+
   public static void main(String[] args) throws Exception {
+    if (args[0].equals("logins")) {
+      logins(args[1]);
+      System.out.println("ok");
+      System.out.flush();
+      Runtime.getRuntime().halt(0);
+    }
     if (args[0].equals("compete")) {
       compete(Client.builder().endpoints("http://" + args[1]).build());
       Runtime.getRuntime().halt(0);

@@ -5,6 +5,7 @@ If something is wrong, it prints a line that says what, and exits with 1.
     client.py HOST:PORT
     client.py gateway HOST:PORT
     client.py compete HOST:PORT
+    client.py logins HOST:PORT
 
 The second form uses etcd3-py, another package with the same name, which sends JSON to the gateway.
 Python must find it before the first one.
@@ -333,8 +334,56 @@ def gateway(host, port):
     client.close()
 
 
+def logins(host, port):
+    """Uses a server that has users. serve.auth-clients.process.test.ts says which users it has."""
+
+    def log_in(user, password):
+        client = etcd3.client(host=host, port=port, timeout=WAIT_SECONDS, user=user, password=password)
+        # The package sends the token as a header and as credentials. grpcio refuses the second without TLS.
+        client.call_credentials = client.watcher._credentials = None
+        return client
+
+    def manage(method, request):
+        call = root.channel.unary_unary("/etcdserverpb.Auth/" + method, request_serializer=encode, response_deserializer=decode)
+        call(request, timeout=WAIT_SECONDS, metadata=root.metadata)
+
+    codes = grpc.StatusCode
+    refused(codes.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password", lambda: log_in("app", "wrong"))
+    root, app = log_in("root", "password of root"), log_in("app", "password of app")
+    app.put("app/k", "1")
+    refused(codes.PERMISSION_DENIED, "etcdserver: permission denied", lambda: app.get("other"))
+
+    # A change of the password ends the token. This package does not log in again by itself.
+    manage("UserChangePassword", {1: b"app", 2: b"password of app"})
+    refused(codes.UNAUTHENTICATED, "etcdserver: invalid auth token", lambda: app.get("app/k"))
+    app = log_in("app", "password of app")
+    check(app.get("app/k")[0] == b"1", "a read after a new login")
+    locks(app)
+
+    told = queue.Queue()
+    app.add_watch_callback("news", told.put)
+    root.put("news", "1")
+    check(len(told.get(timeout=WAIT_SECONDS).events) == 1, "an event")
+    manage("UserRevokeRole", {1: b"app", 2: b"news"})
+    if "IS_REAL_ETCD" in os.environ:
+        return
+    # The package does not report that a watch was cancelled. A later event of another watch on the
+    # same stream shows that the first has got nothing.
+    app.add_watch_callback("app/k", told.put)
+    root.put("news", "2")
+    root.put("app/k", "2")
+    events = []
+    while not events:
+        events = told.get(timeout=WAIT_SECONDS).events
+    check([event.key for event in events] == [b"app/k"], "an event after the right was taken", events)
+
+
 def main():
     host, port = sys.argv[-1].rsplit(":", 1)
+    if sys.argv[1] == "logins":
+        logins(host, int(port))
+        print("ok", flush=True)
+        os._exit(0)
     if sys.argv[1] == "gateway":
         gateway(host, int(port))
         print("ok")

@@ -1,0 +1,41 @@
+/**
+ * Runs etcd's own end-to-end tests of users and roles with this server. They start the program
+ * `etcd` of a folder, which is a script for this server here, and use the real etcdctl.
+ * ETCD_AUTH_TESTS names a copy of their module, in which `npm run test:peers` has compiled them.
+ */
+import assert from "node:assert/strict";
+import { symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+
+const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL } = process.env;
+const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
+/** The tests ask for the version, to choose the names of flags. */
+const SCRIPT = `#!/bin/sh
+if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
+exec "${process.execPath}" "${MAIN}" serve "$@"
+`;
+
+/** The names of the tests about auth, in each of the two packages. */
+const WANTED = { common: "Auth|^TestUser|Role", e2e: "Auth" } as const;
+
+const LEFT_OUT: readonly string[] = ["^TestNone$"];
+
+for (const [folder, wanted] of Object.entries(WANTED)) {
+  const skip = (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS and NEWEST_ETCDCTL name no tests and no etcdctl";
+  void test(`etcd's own tests of auth pass: ${folder}`, { skip, timeout: 540_000 }, async (context) => {
+    const programs = temporaryDirectory(context);
+    writeFileSync(path.join(programs, "etcd"), SCRIPT, { mode: 0o755 });
+    symlinkSync(NEWEST_ETCDCTL!, path.join(programs, "etcdctl"));
+    const cwd = path.join(MODULE!, folder);
+    const flags = ["-test.v", "-test.timeout=8m", `-test.run=${wanted}`, `-test.skip=${LEFT_OUT.join("|")}`, `-bin-dir=${programs}`];
+    const tests = new Program(context, flags, { command: [path.join(cwd, "auth-tests")], cwd });
+    const code = await tests.ended;
+    const named = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
+    context.diagnostic(`${named("PASS").length} of etcd's tests have passed, and ${named("SKIP").length} have skipped themselves`);
+    assert.deepEqual([code, named("FAIL")], [0, []], tests.stdout.slice(-20_000));
+    assert.notEqual(named("PASS").length, 0);
+  });
+}

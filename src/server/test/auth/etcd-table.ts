@@ -1,0 +1,175 @@
+/**
+ * What etcd 3.7 answers to each call, for each kind of user. The rows are asked in order on one
+ * server, and each row from left to right. So a lease that one user has revoked is gone for the next.
+ */
+import { bytes } from "../wire.ts";
+import { idOf, keys, READ, READ_WRITE, WRITE, type ServerAccounts } from "./accounts.ts";
+import { DENIED, failed, inBand, invalid, NO_USER, OK, unknown } from "./outcomes.ts";
+import { call, type Call, type RequestOf } from "./ways.ts";
+
+/** The columns. "nobody" sends no token, and "plain" has no role. */
+export const USERS = ["nobody", "plain", "u", "w", "root"] as const;
+type Cells = readonly [nobody: string, plain: string, u: string, w: string, root: string];
+
+export interface TableRow {
+  readonly asked: Call;
+  readonly cells: Cells;
+  /** Returns what is added to "OK" from a response. */
+  readonly seen?: (response: any) => unknown;
+  /** What root gets from this server instead, and how the documentation names the difference. */
+  readonly ours?: readonly [outcome: string, told: string];
+}
+
+/** Makes the users, keys and leases with which the table begins. */
+export async function prepareTable(accounts: ServerAccounts): Promise<void> {
+  await accounts.addLeases(1, 2, 3, 9);
+  await Promise.all([accounts.put("a"), accounts.put("b"), accounts.put("b1", 1), accounts.put("c"), accounts.put("z1", 2)]);
+  await accounts.addUser("plain");
+  await accounts.addUser("u", [READ, "a"], [READ_WRITE, "b", "d"]);
+  await accounts.addUser("w", [WRITE, "a"], [WRITE, "w"]);
+  await accounts.enable("plain", "u", "w");
+}
+
+const all = (outcome: string): Cells => [outcome, outcome, outcome, outcome, outcome];
+const anyUser = (outcome = OK): Cells => [NO_USER, outcome, outcome, outcome, outcome];
+const root = (outcome = OK): Cells => [NO_USER, DENIED, DENIED, DENIED, outcome];
+const uAndRoot = (outcome = OK): Cells => [NO_USER, DENIED, outcome, DENIED, outcome];
+const wAndRoot = (outcome = OK): Cells => [NO_USER, DENIED, DENIED, outcome, outcome];
+
+const NO_LEASE = "NOT_FOUND etcdserver: requested lease not found";
+const NO_MEMBER = "NOT_FOUND etcdserver: member not found";
+const KEEPS_ROOT = invalid("invalid auth management");
+
+const row = (asked: Call, cells: Cells, more: Pick<TableRow, "seen" | "ours"> = {}): TableRow => ({ asked, cells, ...more });
+const recipe = (asked: Call, cells: Cells, more?: Pick<TableRow, "seen">): TableRow =>
+  row(asked, cells.map(unknown) as unknown as Cells, more);
+const watch = (request: RequestOf<"Watch.Watch">["create_request"], cells: Cells): TableRow =>
+  row(call("Watch.Watch", { create_request: request }), cells.map(inBand) as unknown as Cells);
+
+type Txn = RequestOf<"KV.Txn">;
+type Op = NonNullable<Txn["success"]>[number];
+const txn = (request: Txn): Call => call("KV.Txn", request);
+const put = (key: string, more: RequestOf<"KV.Put"> = {}): Op => ({ request_put: { key: bytes(key), ...more } });
+const absent = (key: string, end?: string): Txn["compare"] => [{ ...keys(key, end), version: 0 }];
+const timeToLive = (lease: number, withKeys: boolean): Call => call("Lease.LeaseTimeToLive", { ID: idOf(lease), keys: withKeys });
+const lock = (name: string, lease = 9): Call => call("Lock.Lock", { name: bytes(name), lease: idOf(lease) });
+const campaign = (name: string): Call => call("Election.Campaign", { name: bytes(name), lease: idOf(9) });
+
+const succeeded = { seen: (response: { succeeded: boolean }) => response.succeeded };
+const ttl = { seen: (response: { TTL: number }) => response.TTL };
+const roles = { seen: (response: { roles: string[] }) => response.roles };
+const lockKey = { seen: (response: { key: Uint8Array }) => Buffer.from(response.key) };
+const version = (response: { version: string }): string => response.version;
+
+export const TABLE: readonly TableRow[] = [
+  row(call("KV.Range", keys("a")), uAndRoot()),
+  row(call("KV.Range", { ...keys("a"), serializable: true }), uAndRoot()),
+  row(call("KV.Range", keys("a", "d")), root()),
+  row(call("KV.Range", keys("b", "d")), uAndRoot("OK 3"), { seen: (response) => response.count }),
+  row(call("KV.Range", keys("bb")), uAndRoot()),
+  row(call("KV.Range", keys("d", "a")), root()),
+  row(call("KV.Range"), all(invalid("key is not provided"))),
+  row(call("KV.Range", { ...keys("z"), revision: 9_999 }), root("OUT_OF_RANGE etcdserver: mvcc: required revision is a future revision")),
+  row(call("KV.RangeStream", keys("a")), uAndRoot()),
+  row(call("KV.RangeStream", keys("z")), root()),
+
+  row(call("KV.Put", { key: bytes("b") }), uAndRoot()),
+  row(call("KV.Put", { key: bytes("a") }), wAndRoot()),
+  row(call("KV.Put", { key: bytes("a"), prev_kv: true }), root()),
+  row(call("KV.Put", { key: bytes("a"), ignore_value: true }), wAndRoot()),
+  row(call("KV.Put", { key: bytes("a"), ignore_lease: true }), wAndRoot()),
+  row(call("KV.Put", { key: bytes("b"), lease: idOf(1) }), uAndRoot()),
+  row(call("KV.Put", { key: bytes("b"), lease: idOf(2) }), root()),
+  row(call("KV.Put", { key: bytes("b"), lease: idOf(77) }), uAndRoot(NO_LEASE)),
+  row(call("KV.DeleteRange", keys("bx")), uAndRoot()),
+  row(call("KV.DeleteRange", keys("ax")), root()),
+  row(call("KV.DeleteRange", { ...keys("a"), prev_kv: true }), root()),
+
+  row(txn({}), all("OK true"), succeeded),
+  row(txn({ compare: absent("z") }), root("OK true"), succeeded),
+  row(txn({ compare: absent("a"), success: [put("b")] }), uAndRoot()),
+  row(txn({ compare: absent("a", "d") }), root()),
+  row(txn({ success: [put("b")], failure: [put("z")] }), root()),
+  row(txn({ success: [put("b")], failure: [{ request_range: keys("z") }] }), root()),
+  row(txn({ success: [put("b")], failure: [{ request_txn: { success: [put("z")] } }] }), root()),
+  row(txn({ success: [put("b", { lease: idOf(2) })] }), root()),
+  row(txn({ success: [{ request_delete_range: { ...keys("a"), prev_kv: true } }] }), root()),
+  row(txn({ success: [put("a", { prev_kv: true })] }), root()),
+  row(txn({ success: Array.from({ length: 129 }, (_, i) => put(`z${i}`)) }), all(invalid("too many operations in txn request"))),
+  row(call("KV.Compact", { revision: 2 }), root()),
+
+  row(call("Lease.LeaseGrant", { TTL: 100 }), anyUser("OK 100"), ttl),
+  row(timeToLive(1, true), uAndRoot()),
+  row(timeToLive(2, true), root()),
+  row(timeToLive(2, false), anyUser()),
+  row(timeToLive(9, true), anyUser()),
+  row(timeToLive(77, true), anyUser("OK -1"), ttl),
+  row(call("Lease.LeaseLeases"), root()),
+  row(call("Lease.LeaseKeepAlive", { ID: idOf(1) }), uAndRoot()),
+  row(call("Lease.LeaseKeepAlive", { ID: idOf(2) }), root()),
+  row(call("Lease.LeaseKeepAlive", { ID: idOf(3) }), anyUser()),
+  row(call("Lease.LeaseRevoke", { ID: idOf(2) }), root()),
+  row(call("Lease.LeaseRevoke", { ID: idOf(3) }), [NO_USER, OK, NO_LEASE, NO_LEASE, NO_LEASE]),
+  row(call("Lease.LeaseRevoke", { ID: idOf(77) }), anyUser(NO_LEASE)),
+
+  row(call("Cluster.MemberList"), anyUser()),
+  row(call("Cluster.MemberList", { linearizable: true }), anyUser()),
+  row(call("Cluster.MemberAdd", { peerURLs: ["nowhere"] }), all(invalid("given member URLs are invalid"))),
+  row(call("Cluster.MemberRemove", { ID: idOf(5) }), root(NO_MEMBER)),
+  row(call("Cluster.MemberUpdate", { ID: idOf(5), peerURLs: ["http://127.0.0.1:1"] }), root(NO_MEMBER)),
+  row(call("Cluster.MemberPromote", { ID: idOf(5) }), root(NO_MEMBER)),
+  row(call("Maintenance.Status"), anyUser()),
+  row(call("Maintenance.Alarm"), anyUser()),
+  row(call("Maintenance.Alarm", { action: 2, alarm: 1 }), root()),
+  row(call("Maintenance.Hash"), root()),
+  row(call("Maintenance.HashKV"), root()),
+  row(call("Maintenance.Defragment"), root()),
+  row(call("Maintenance.MoveLeader", { targetID: idOf(5) }), root(failed("bad leader transferee"))),
+  row(call("Maintenance.Downgrade", { action: 0, version: "3.6" }), root("OK 3.7"), {
+    seen: version,
+    ours: [invalid("invalid downgrade target version"), "It tells them that it is etcd 3.6.0"],
+  }),
+  row(call("Maintenance.Downgrade", { action: 2 }), root("OK 3.7"), {
+    seen: version,
+    ours: ["OK 3.6", "It tells them that it is etcd 3.6.0"],
+  }),
+  row(call("Maintenance.Snapshot"), root()),
+
+  row(call("Auth.AuthStatus"), all(OK)),
+  row(call("Auth.AuthEnable"), root()),
+  row(call("Auth.UserGet", { name: "u" }), uAndRoot("OK u"), roles),
+  row(call("Auth.UserGet", { name: "w" }), wAndRoot("OK w"), roles),
+  row(call("Auth.UserGet", { name: "root" }), root("OK root"), roles),
+  row(call("Auth.UserList"), root()),
+  row(call("Auth.RoleList"), root()),
+  row(call("Auth.RoleGet", { role: "u" }), uAndRoot()),
+  row(call("Auth.RoleGet", { role: "w" }), wAndRoot()),
+  row(call("Auth.RoleGet", { role: "missing" }), root(failed("role name not found"))),
+  row(call("Auth.UserAdd", { name: "root", password: "p" }), root(failed("user name already exists"))),
+  row(call("Auth.UserAdd", { name: "", password: "p" }), root(NO_USER)),
+  row(call("Auth.RoleAdd", { name: "u" }), root(failed("role name already exists"))),
+  row(call("Auth.UserDelete", { name: "root" }), root(KEEPS_ROOT)),
+  row(call("Auth.RoleDelete", { role: "root" }), root(KEEPS_ROOT)),
+  row(call("Auth.UserRevokeRole", { name: "root", role: "root" }), root(KEEPS_ROOT)),
+
+  recipe(lock("b/l"), uAndRoot("OK b/l/9"), lockKey),
+  recipe(call("Lock.Unlock", { key: bytes("b/l/9") }), uAndRoot()),
+  recipe(lock("z"), root("OK z/9"), lockKey),
+  // Root may ask for this lock, but u holds it by then.
+  recipe(lock("b/m", 0), [NO_USER, DENIED, OK, DENIED, "DEADLINE_EXCEEDED"]),
+  recipe(call("Election.Leader", { name: bytes("b/e") }), uAndRoot("UNKNOWN election: no leader")),
+  recipe(call("Election.Leader", { name: bytes("z") }), root()),
+  // The lease holds z/9 now, so u may not use it any more.
+  recipe(campaign("b/e"), root()),
+  recipe(campaign("z"), root()),
+
+  watch(keys("a"), uAndRoot()),
+  watch(keys("a", "d"), root()),
+  watch(keys("b", "d"), uAndRoot()),
+  watch({ ...keys("b", "c"), prev_kv: true }, uAndRoot()),
+  watch(keys("z"), root()),
+  watch(keys("", "\0"), root()),
+
+  // This row is the last, because it ends the token of "plain".
+  row(call("Auth.UserChangePassword", { name: "plain", password: "new" }), root()),
+];

@@ -1,0 +1,168 @@
+/**
+ * At least one request for each RPC of the schema, with what it needs. An RPC that is added to the
+ * schema must be added here, or this file does not compile. It is written apart from the server's
+ * own table of rules, so that a mistake in that table shows.
+ */
+import { bytes } from "../wire.ts";
+import { grant, idOf, keys, passwordOf, READ } from "./accounts.ts";
+import { CANDIDATE, EMPTY, HELD, KEY, replant, type Expectation, type PlantedServer } from "./every-user.ts";
+import { failed } from "./outcomes.ts";
+import { call, type Call, type RequestOf, type RpcName } from "./ways.ts";
+
+type Case<Name extends RpcName> = readonly [needs: Expectation["needs"], request: RequestOf<Name>, more?: Omit<Expectation, "needs">];
+/** The protocol of connect() has a table of its own, in every-remote-request.ts. */
+type Cases = { readonly [Name in Exclude<RpcName, "Remote.Calls">]: readonly [Case<Name>, ...Case<Name>[]] };
+
+const key = bytes(KEY);
+const PREFIX = keys("s/", "s0");
+const EVERYTHING = keys("\0", "\0");
+const ELECTION = bytes("s/e");
+const STRANGER = idOf(5);
+const reveals = { reveals: true };
+const revealsAndChanges = { ...reveals, ...replant };
+const noMember = { served: "NOT_FOUND etcdserver: member not found" };
+/** The revision is wrong, so that the leader stays. */
+const LEADER = { name: ELECTION, key: bytes("s/e/2"), lease: CANDIDATE, rev: 1 };
+
+function undoneBy(...calls: readonly Call[]): Pick<Expectation, "undo"> {
+  return {
+    undo: async (server) => {
+      for (const asked of calls) await server.must(asked);
+    },
+  };
+}
+
+async function enableAgain(server: PlantedServer): Promise<void> {
+  await server.must(call("Auth.AuthEnable"));
+  await server.logInAll();
+}
+
+async function removeLearners({ engine }: PlantedServer): Promise<void> {
+  const { members } = await engine.members();
+  for (const { id, role } of members) if (role === "learner") await engine.cluster.remove(id);
+}
+
+const GRANT_SPARE = call("Auth.UserGrantRole", { user: "spare", role: "spare" });
+
+export const RPC_CASES: Cases = {
+  "KV.Range": [
+    ["read", { key }, reveals],
+    ["read", { key, serializable: true }, reveals],
+    ["read", { ...PREFIX, keys_only: true }, reveals],
+    ["read", { ...PREFIX, count_only: true }],
+    ["read", { ...PREFIX, sort_order: 2, sort_target: 4 }, reveals],
+    ["root", keys("s/", "\0"), reveals],
+    ["root", EVERYTHING, reveals],
+  ],
+  "KV.RangeStream": [["read", PREFIX, reveals]],
+  "KV.Put": [
+    ["write", { key }, replant],
+    ["read and write", { key, prev_kv: true }, revealsAndChanges],
+    ["write", { key, ignore_value: true, ignore_lease: true }],
+  ],
+  "KV.DeleteRange": [
+    ["write", PREFIX, replant],
+    ["read and write", { key, prev_kv: true }, revealsAndChanges],
+    ["root", EVERYTHING, replant],
+  ],
+  "KV.Txn": [
+    ["no bad token", {}],
+    ["read", { compare: [{ key, target: 3, value: bytes("guess") }] }],
+    ["read", { success: [{ request_range: PREFIX }] }, reveals],
+    ["read", { success: [{ request_range: { key, serializable: true } }] }, reveals],
+    ["read", { failure: [{ request_txn: { compare: [{ ...PREFIX, version: 0 }] } }] }],
+    ["write", { failure: [{ request_txn: { failure: [{ request_delete_range: { key } }] } }] }],
+    ["read and write", { success: [{ request_put: { key, prev_kv: true } }] }, revealsAndChanges],
+    ["read and write", { success: [{ request_range: { key } }, { request_put: { key } }] }, revealsAndChanges],
+    ["root", { success: [{ request_put: { key: bytes("o/k"), lease: HELD } }] }, undoneBy(call("KV.DeleteRange", keys("o/k")))],
+  ],
+  "KV.Compact": [["root", { revision: 2 }, { served: /^OK$|has been compacted/ }]],
+  "Watch.Watch": [
+    ["read", { create_request: { ...PREFIX, prev_kv: true } }],
+    ["root", { create_request: EVERYTHING }],
+  ],
+
+  "Lease.LeaseGrant": [["any user", { TTL: 600 }]],
+  "Lease.LeaseRevoke": [
+    ["write", { ID: HELD }, replant],
+    ["any user", { ID: EMPTY }, replant],
+  ],
+  "Lease.LeaseKeepAlive": [
+    ["write", { ID: HELD }],
+    ["any user", { ID: EMPTY }],
+  ],
+  "Lease.LeaseTimeToLive": [
+    ["read", { ID: HELD, keys: true }, reveals],
+    ["any user", { ID: HELD }],
+  ],
+  "Lease.LeaseLeases": [["read", {}]],
+
+  "Cluster.MemberAdd": [["root", { peerURLs: ["http://127.0.0.1:1"], isLearner: true }, { undo: removeLearners }]],
+  "Cluster.MemberRemove": [["root", { ID: STRANGER }, noMember]],
+  "Cluster.MemberUpdate": [["root", { ID: STRANGER, peerURLs: ["http://127.0.0.1:1"] }, noMember]],
+  "Cluster.MemberPromote": [["root", { ID: STRANGER }, noMember]],
+  "Cluster.MemberList": [["any user", {}]],
+  "Maintenance.Alarm": [
+    ["any user", {}],
+    ["root", { action: 1, alarm: 1 }, { served: /^UNIMPLEMENTED/ }],
+    ["root", { action: 2, alarm: 1 }],
+  ],
+  "Maintenance.Status": [["any user", {}]],
+  "Maintenance.Defragment": [["root", {}]],
+  "Maintenance.Hash": [["root", {}]],
+  "Maintenance.HashKV": [["root", {}]],
+  "Maintenance.Snapshot": [["root", {}, reveals]],
+  "Maintenance.MoveLeader": [["root", { targetID: STRANGER }, { served: failed("bad leader transferee") }]],
+  "Maintenance.Downgrade": [["root", { action: 2 }]],
+
+  "Auth.AuthEnable": [["root", {}]],
+  "Auth.AuthDisable": [["root", {}, { undo: enableAgain }]],
+  "Auth.AuthStatus": [["no bad token", {}]],
+  "Auth.Authenticate": [["nothing", { name: "plain", password: passwordOf("plain") }]],
+  "Auth.UserAdd": [["root", { name: "new", password: "p" }, undoneBy(call("Auth.UserDelete", { name: "new" }))]],
+  "Auth.UserGet": [["to be the reader", { name: "reader" }]],
+  "Auth.UserList": [["root", {}, reveals]],
+  "Auth.UserDelete": [["root", { name: "spare" }, undoneBy(call("Auth.UserAdd", { name: "spare", password: "p" }), GRANT_SPARE)]],
+  "Auth.UserChangePassword": [["root", { name: "reader", password: passwordOf("reader") }, { undo: (server) => server.logIn("reader") }]],
+  "Auth.UserGrantRole": [["root", { user: "plain", role: "root" }, undoneBy(call("Auth.UserRevokeRole", { name: "plain", role: "root" }))]],
+  "Auth.UserRevokeRole": [["root", { name: "spare", role: "spare" }, undoneBy(GRANT_SPARE)]],
+  "Auth.RoleAdd": [["root", { name: "new" }, undoneBy(call("Auth.RoleDelete", { role: "new" }))]],
+  "Auth.RoleGet": [["to be the reader", { role: "reader" }]],
+  "Auth.RoleList": [["root", {}, reveals]],
+  "Auth.RoleDelete": [["root", { role: "spare" }, undoneBy(call("Auth.RoleAdd", { name: "spare" }), grant("spare", [READ, "spare"]), GRANT_SPARE)]],
+  "Auth.RoleGrantPermission": [["root", { name: "other", perm: keys("o/more") }]],
+  "Auth.RoleRevokePermission": [["root", { role: "spare", ...keys("spare") }, undoneBy(grant("spare", [READ, "spare"]))]],
+
+  "Lock.Lock": [["read and write", { name: bytes("s/l"), lease: EMPTY }, undoneBy(call("KV.DeleteRange", keys("s/l/3")))]],
+  "Lock.Unlock": [["write", { key: LEADER.key }, replant]],
+  "Election.Campaign": [["read and write", { name: ELECTION, lease: CANDIDATE, value: bytes("mine") }, replant]],
+  "Election.Proclaim": [["read and write", { leader: LEADER }, { served: "UNKNOWN election: not leader" }]],
+  "Election.Resign": [["read and write", { leader: LEADER }]],
+  "Election.Leader": [["read", { name: ELECTION }, reveals]],
+  "Election.Observe": [["read", { name: ELECTION }, reveals]],
+
+  "RaftClientService.HandleClientWrite": [
+    ["write", { command: { insert: { key } } }, replant],
+    ["write", { command: { delete: { key } } }, replant],
+    ["read and write", { command: { compare_and_swap: { key, expected_value: bytes("guess") } } }],
+  ],
+  "RaftClientService.HandleClientRead": [
+    ["read", { keys: [key], consistency_policy: 0 }, reveals],
+    ["read", { keys: [key], consistency_policy: 1 }, reveals],
+    ["read", { keys: [key], consistency_policy: 2 }, reveals],
+    ["root", { keys: [bytes("o/k"), key] }, reveals],
+  ],
+  "RaftClientService.HandleClientScan": [
+    ["read", { prefix: PREFIX.key }, reveals],
+    ["root", {}, reveals],
+  ],
+  "RaftClientService.Watch": [["read", { key }, { ...reveals, waitsForEvent: true }]],
+  "RaftClientService.WatchMembership": [["any user", {}]],
+  "ClusterManagementService.GetClusterMetadata": [["any user", {}]],
+  "ClusterManagementService.FinishUpgrade": [["root", {}]],
+  "ClusterManagementService.ChangeMember": [["root", { change: "remove", id: STRANGER }, noMember]],
+
+  "Health.Check": [["nothing", {}]],
+  "Health.Watch": [["nothing", {}]],
+  "ServerReflection.ServerReflectionInfo": [["any user", { list_services: "*" }]],
+};

@@ -1,0 +1,187 @@
+/**
+ * Tries a request as every kind of user, on a server in which secrets are planted. Whoever must be
+ * refused gets the right refusal, changes nothing and sees no secret. Everybody else is served.
+ */
+import assert from "node:assert/strict";
+import { until } from "../../../host/test/until.ts";
+import type { Engine } from "../../../index.ts";
+import { bytes, startServed, type Ending } from "../wire.ts";
+import { idOf, keys, passwordOf, READ, READ_WRITE, ServerAccounts, WRITE } from "./accounts.ts";
+import { BAD_TOKEN, DENIED, NO_USER, OK } from "./outcomes.ts";
+import { call, Ways } from "./ways.ts";
+
+/**
+ * "nobody" sends no token. "stale" is an administrator whose token is from before a change of its
+ * password. "plain" has no role, and "other" has all rights on another prefix. The next three may
+ * read, write, or do both under "s/".
+ */
+const USERS = ["nobody", "junk", "stale", "plain", "other", "reader", "writer", "both", "root"] as const;
+type User = (typeof USERS)[number];
+
+type Needs = "nothing" | "no bad token" | "any user" | "read" | "write" | "read and write" | "to be the reader" | "root";
+
+/** The users who are served, by what a request needs. */
+const SERVED: Readonly<Record<Needs, readonly User[]>> = {
+  nothing: USERS,
+  "no bad token": ["nobody", ...USERS.slice(3)],
+  "any user": USERS.slice(3),
+  read: ["reader", "both", "root"],
+  write: ["writer", "both", "root"],
+  "read and write": ["both", "root"],
+  "to be the reader": ["reader", "root"],
+  root: ["root"],
+};
+
+/** No request names a secret, so no answer can repeat one. */
+const SECRETS = { key: "hidden-key", value: "hidden-value", account: "hidden-account" } as const;
+/** This key has the secret value, and the lease `HELD`. So has the secret key beside it. */
+export const KEY = "s/k";
+export const HELD: string = idOf(1);
+/** The candidate with this lease leads the election "s/e". It has proclaimed the secret value. */
+export const CANDIDATE: string = idOf(2);
+/** This lease has no keys. */
+export const EMPTY: string = idOf(3);
+
+/** What a request needs, and what it does when it is served. */
+export interface Expectation {
+  readonly needs: Needs;
+  /** The outcome for those who are served. Default: OK. */
+  readonly served?: string | RegExp;
+  /** The answer has a secret. This proves that the search for secrets would find one. */
+  readonly reveals?: boolean;
+  /** The stream says nothing until its key is written. */
+  readonly waitsForEvent?: boolean;
+  /** Restores what the request has changed. */
+  readonly undo?: (server: PlantedServer) => Promise<unknown>;
+}
+
+/** An answer of any protocol. That of a stream can still grow. */
+export interface Reply {
+  readonly outcome: string;
+  shows(secret: string): boolean;
+  close(): void;
+}
+
+/** A request that is ready to be sent in one way. */
+export interface Attempt extends Expectation {
+  readonly name: string;
+  readonly send: (token: string | undefined) => Promise<Reply>;
+  /** Returns the form that one of etcd's refusals has in this protocol. Default: the same. */
+  readonly refusal?: (outcome: string) => string;
+}
+
+export class PlantedServer extends ServerAccounts {
+  readonly engine: Engine;
+  readonly address: string;
+
+  private constructor(context: Ending, engine: Engine, address: string) {
+    super(new Ways(context, address));
+    this.engine = engine;
+    this.address = address;
+  }
+
+  static async start(context: Ending): Promise<PlantedServer> {
+    const { engine, address } = await startServed(context);
+    const server = new PlantedServer(context, engine, address);
+    await Promise.all([
+      server.addUser("stale"),
+      server.addUser("plain"),
+      server.addUser("other", [READ_WRITE, "o/", "o0"]),
+      server.addUser("reader", [READ, "s/", "s0"]),
+      server.addUser("writer", [WRITE, "s/", "s0"]),
+      server.addUser("both", [READ_WRITE, "s/", "s0"]),
+      server.addUser(SECRETS.account, [READ, `s/${SECRETS.key}`]),
+      server.addUser("spare", [READ, "spare"]),
+    ]);
+    await server.must(call("Auth.UserGrantRole", { user: "stale", role: "root" }));
+    await server.enable();
+    await Promise.all([server.logInAll(), server.plant()]);
+    return server;
+  }
+
+  async logInAll(): Promise<void> {
+    await Promise.all(USERS.slice(2).map((user) => this.logIn(user)));
+    await this.must(call("Auth.UserChangePassword", { name: "stale", password: passwordOf("stale") }));
+    this.tokens.set("junk", "junk");
+  }
+
+  /** Writes the secrets and makes the leases, also if they are there. */
+  async plant(): Promise<void> {
+    await Promise.all([HELD, CANDIDATE, EMPTY].map((ID) => this.ask("root", call("Lease.LeaseGrant", { ID, TTL: 600 }))));
+    await Promise.all([KEY, `s/${SECRETS.key}`].map((key) => this.put(key, 1, SECRETS.value)));
+    await this.must(call("Election.Campaign", { name: bytes("s/e"), lease: CANDIDATE, value: bytes(SECRETS.value) }));
+    // A repeated campaign writes nothing, but those who observe must get an event.
+    await this.put("s/e/2", 2, SECRETS.value);
+  }
+
+  /** Returns all that a request can change. */
+  async #state(): Promise<unknown> {
+    const [data, first, auth, leases, members] = await Promise.all([
+      this.must(call("KV.Range", keys("\0", "\0"))),
+      this.ask("root", call("KV.Range", { ...keys(KEY), revision: 1 })),
+      this.must(call("Auth.AuthStatus")),
+      this.must(call("Lease.LeaseLeases")),
+      this.must(call("Cluster.MemberList", { linearizable: true })),
+    ]);
+    return [data.header!.revision, data.kvs, first.outcome, auth.enabled, auth.authRevision, leases.leases, members.members];
+  }
+
+  /** Makes each attempt as each user, and throws with a list of all that was wrong. */
+  async tryAll(attempts: readonly Attempt[]): Promise<void> {
+    const wrong = [...(await this.#tryRefused(attempts)), ...(await this.#tryServed(attempts))];
+    assert.ok(wrong.length === 0, wrong.join("\n"));
+  }
+
+  async #tryRefused(attempts: readonly Attempt[]): Promise<readonly string[]> {
+    const wrong: string[] = [];
+    const replies: (readonly [string, Reply])[] = [];
+    const before = await this.#state();
+    for (const { name, needs, send, refusal = (outcome: string): string => outcome } of attempts) {
+      const refused = USERS.filter((user) => !SERVED[needs].includes(user));
+      const tried = refused.map(async (user) => {
+        const reply = await send(this.tokens.get(user));
+        const expected = refusal(user === "nobody" ? NO_USER : user === "junk" || user === "stale" ? BAD_TOKEN : DENIED);
+        if (reply.outcome !== expected) wrong.push(`${name} as ${user}: ${reply.outcome}, and not ${expected}`);
+        replies.push([`${name} as ${user}`, reply]);
+      });
+      await Promise.all(tried);
+      assert.deepEqual(await this.#state(), before, `${name} has changed something\n${wrong.join("\n")}`);
+    }
+    // A stream that was refused may still be open. It must not learn of new writes either.
+    await this.plant();
+    await this.#state();
+    for (const [name, reply] of replies) {
+      if (showsSecret(reply)) wrong.push(`${name} shows a secret`);
+      reply.close();
+    }
+    return wrong;
+  }
+
+  async #tryServed(attempts: readonly Attempt[]): Promise<readonly string[]> {
+    const wrong: string[] = [];
+    for (const { name, needs, send, served = OK, reveals = false, waitsForEvent, undo } of attempts) {
+      for (const user of SERVED[needs]) {
+        const sent = send(this.tokens.get(user));
+        const reply = await (waitsForEvent ? this.#writeUntil(sent) : sent);
+        if (typeof served === "string" ? reply.outcome !== served : !served.test(reply.outcome))
+          wrong.push(`${name} as ${user}: ${reply.outcome}, and not ${served}`);
+        if (showsSecret(reply) !== reveals) wrong.push(`${name} as ${user} shows ${reveals ? "no" : "a"} secret`);
+        reply.close();
+        await undo?.(this);
+      }
+    }
+    return wrong;
+  }
+
+  async #writeUntil(sent: Promise<Reply>): Promise<Reply> {
+    await until(async () => (await Promise.race([sent, this.put(KEY, 1, SECRETS.value)])) !== undefined);
+    return sent;
+  }
+}
+
+function showsSecret(reply: Reply): boolean {
+  return Object.values(SECRETS).some((secret) => reply.shows(secret));
+}
+
+/** The `undo` of a request that changes a planted key or lease. */
+export const replant = { undo: (server: PlantedServer): Promise<void> => server.plant() } as const;

@@ -1,0 +1,22 @@
+/** The outcomes of calls that tests about users expect, as `Answer.outcome` writes them. */
+
+export const OK = "OK";
+export const NO_USER = "INVALID_ARGUMENT etcdserver: user name is empty";
+export const BAD_TOKEN = "UNAUTHENTICATED etcdserver: invalid auth token";
+export const DENIED = "PERMISSION_DENIED etcdserver: permission denied";
+
+export const invalid = (text: string): string => `INVALID_ARGUMENT etcdserver: ${text}`;
+export const failed = (text: string): string => `FAILED_PRECONDITION etcdserver: ${text}`;
+
+/** Returns an error as the services for locks and elections give it. They lose its code. */
+export function unknown(outcome: string): string {
+  return outcome.replace(/^[A-Z_]+ (?=etcdserver)/, "UNKNOWN ");
+}
+
+/** Returns an error as a stream of watches gives it. Go writes the name of the code in its way. */
+export function inBand(outcome: string): string {
+  const [, code, text] = /^([A-Z_]+) (etcdserver.*)$/.exec(outcome) ?? [];
+  if (code === undefined) return outcome;
+  const name = code.replaceAll(/([A-Z])([A-Z]+)_?/g, (_, first: string, rest: string) => first + rest.toLowerCase());
+  return `in band: rpc error: code = ${name} desc = ${text}`;
+}

@@ -1,0 +1,74 @@
+/**
+ * Runs a scene with this server, and again with etcd 3.7 if NEWEST_ETCD names one. The second run
+ * proves that the scene expects what etcd does.
+ */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test, type TestContext } from "node:test";
+import { inspect, isDeepStrictEqual } from "node:util";
+import { Servers, type ServersOptions } from "../servers.ts";
+import { skipWithout } from "../wire.ts";
+import { ServerAccounts } from "./accounts.ts";
+import { Ways, type Call, type ClientTls } from "./ways.ts";
+
+const DOCUMENT = readFileSync(new URL("../../../../docs/compatibility.md", import.meta.url), "utf8").replaceAll(/\s+/g, " ");
+
+/** One server, and the expectations that it has missed. They are all reported at the end. */
+export class Scene extends ServerAccounts {
+  readonly missed: string[] = [];
+  readonly servers: Servers;
+  readonly address: string;
+  readonly isOurs: boolean;
+
+  constructor(ways: Ways, servers: Servers, isOurs: boolean) {
+    super(ways);
+    this.servers = servers;
+    this.address = servers.addresses[0]!;
+    this.isOurs = isOurs;
+  }
+
+  /** Returns what this server must do. `told` is how docs/compatibility.md names the difference. */
+  differs<T>(told: string, { etcd, ours }: { readonly etcd: T; readonly ours: T }): T {
+    if (this.isOurs && !DOCUMENT.includes(told)) this.missed.push(`docs/compatibility.md does not say "${told}"`);
+    return this.isOurs ? ours : etcd;
+  }
+
+  check(what: string, actual: unknown, expected: unknown): void {
+    if (!isDeepStrictEqual(actual, expected)) this.missed.push(`${what}: ${inspect(actual)}, and not ${inspect(expected)}`);
+  }
+
+  /** Makes a call as a user, and checks its outcome. */
+  async expect(user: string, asked: Call, expected: string): Promise<void> {
+    const answer = await this.ask(user, asked);
+    const request = JSON.stringify(asked.request, (_, value) => (value instanceof Uint8Array ? String(Buffer.from(value)) : value));
+    this.check(`${user}: ${asked.name} ${request}`, answer.outcome, expected);
+    answer.close();
+  }
+}
+
+/** Starts the server of a scene, with further flags. */
+export type StartScene = (flags?: readonly string[], tls?: ClientTls) => Promise<Scene>;
+
+export interface SceneOptions {
+  /** The reason why the scene cannot run here, or false. */
+  readonly skip?: string | false;
+}
+
+/** Adds the two tests of a scene. */
+export function scene(name: string, run: (start: StartScene, context: TestContext) => Promise<void>, options: SceneOptions = {}): void {
+  for (const isOurs of [true, false]) {
+    const skip = options.skip || (!isOurs && skipWithout("3.7"));
+    void test(`${name} (${isOurs ? "this server" : "etcd 3.7"})`, { skip, timeout: 120_000 }, async (context) => {
+      let missed: readonly string[] = [];
+      await run(async (more = [], tls) => {
+        const flags = ["--heartbeat-interval", "50", "--election-timeout", "500", "--bcrypt-cost", "4", ...more];
+        const settings: ServersOptions = { flags: () => flags, ...(tls && { tls: "clients" }) };
+        const servers = await Servers.start(context, isOurs ? "ours" : process.env["NEWEST_ETCD"]!, 1, settings);
+        const started = new Scene(new Ways(context, servers.addresses[0]!, tls), servers, isOurs);
+        missed = started.missed;
+        return started;
+      }, context);
+      assert.ok(missed.length === 0, missed.join("\n"));
+    });
+  }
+}

@@ -1,0 +1,205 @@
+/**
+ * Makes any call of the schema in any of the three ways in: gRPC, the JSON gateway and WebSockets.
+ * All three give the same kind of answer, so that one expectation serves for all of them.
+ */
+import { request as httpRequest } from "node:http";
+import { request as httpsRequest } from "node:https";
+import { createInterface } from "node:readline";
+import { WebSocket } from "ws";
+import { messageFromJson, messageToJson } from "../../../api/codec/json-codec.ts";
+import { encodeProto } from "../../../api/codec/message-codec.ts";
+import type { MessageInit, MessageName, ProtoMessage } from "../../../api/schema/messages.ts";
+import { gatewayPathsOf, methodRows, type ServiceName } from "../../../api/schema/services.ts";
+import type { SERVICES } from "../../../api/schema/tables.ts";
+import { GrpcStatus, RpcClient, RpcError, type Method, type MethodKind } from "../../../rpc/index.ts";
+import { listenTo } from "../../../rpc/test/streams.ts";
+import { methodOf, type Ending } from "../wire.ts";
+
+type Table = typeof SERVICES;
+type LastPart<Name> = Name extends `${string}.${infer Rest}` ? LastPart<Rest> : Name & string;
+type Rpcs = { [S in ServiceName]: { [M in keyof Table[S] & string]: [`${LastPart<S>}.${M}`, Table[S][M]] }[keyof Table[S] & string] };
+type MessageOf<Name, Place extends 1 | 2> = Extract<Rpcs[ServiceName], [Name, unknown]>[1][Place] & MessageName;
+
+/** An RPC without its package, for example "KV.Range". */
+export type RpcName = Rpcs[ServiceName][0];
+export type RequestOf<Name extends RpcName> = MessageInit<MessageOf<Name, 1>>;
+export type ResponseOf<Name extends RpcName> = ProtoMessage<MessageOf<Name, 2>>;
+
+/** An RPC with one request. */
+export interface Call<Name extends RpcName = RpcName> {
+  readonly name: Name;
+  readonly service: ServiceName;
+  readonly method: string;
+  /** The path for gRPC. */
+  readonly path: string;
+  readonly kind: MethodKind;
+  readonly requestType: MessageName;
+  readonly responseType: MessageName;
+  readonly request: object;
+}
+
+/** All RPCs of the schema, each with an empty request. */
+export const RPCS: readonly Call[] = methodRows().map(([service, method, [kind, request, response]]) => ({
+  name: `${service.split(".").at(-1)}.${method}` as RpcName,
+  service: service as ServiceName,
+  method,
+  path: `/${service}/${method}`,
+  kind,
+  requestType: request as MessageName,
+  responseType: response as MessageName,
+  request: {},
+}));
+
+export function call<Name extends RpcName>(name: Name, request?: RequestOf<Name>): Call<Name> {
+  return { ...RPCS.find((rpc) => rpc.name === name)!, name, request: request ?? {} };
+}
+
+/** What a server has answered so far. A stream stays open, and adds to it until it is closed. */
+export class Answer<Response = any> {
+  readonly messages: Response[] = [];
+  /** The name of the code and the text, if the call has failed. */
+  error: string | undefined;
+  httpStatus = 0;
+  /** The body or the frames as they came, if the way was not gRPC. */
+  text = "";
+  close = (): void => {};
+  /** Sends one more request on a stream of gRPC. */
+  send = (_request: object): void => {};
+  /** Resolves at the first message of a stream, or at the end of the call. */
+  readonly begun: Promise<this>;
+  readonly #call: Call;
+  #begin = (): void => {};
+
+  constructor(asked: Call) {
+    this.#call = asked;
+    this.begun = new Promise((resolve) => (this.#begin = (): void => resolve(this)));
+  }
+
+  /** Returns "OK", the error, or the reason with which a watch was cancelled in band. */
+  get outcome(): string {
+    const last = this.messages.at(-1) as { readonly cancel_reason?: string } | undefined;
+    if (last?.cancel_reason) return `in band: ${last.cancel_reason}`;
+    return this.error ?? (last === undefined ? "OK without a message" : "OK");
+  }
+
+  /** Tells whether these bytes are anywhere in the answer. */
+  shows(secret: string): boolean {
+    const messages = this.messages.map((message) => Buffer.from(encodeProto(this.#call.responseType, message as never)));
+    return [...messages, this.text, this.error ?? ""].some((part) => part.includes(secret));
+  }
+
+  onMessage(message: Response): void {
+    this.messages.push(message);
+    if (this.#call.kind !== "unary") this.#begin();
+  }
+
+  /** Takes a line of the gateway. The lines of a stream are wrapped in `result` or `error`. */
+  onLine(line: string): void {
+    this.text += line;
+    if (!line.startsWith("{")) return this.onEnd(line);
+    const json = JSON.parse(line);
+    const failure = typeof json.error === "object" ? json.error : json;
+    if (failure.code !== undefined) this.onEnd(errorOf(failure));
+    else this.onMessage(messageFromJson(this.#call.responseType, json.result ?? json) as Response);
+  }
+
+  onEnd(error?: string): void {
+    this.error ??= error;
+    this.#begin();
+  }
+}
+
+function errorOf({ code, message }: { readonly code: number; readonly message: string }): string {
+  return `${Object.entries(GrpcStatus).find(([, number]) => number === code)?.[0]} ${message}`;
+}
+
+/** Headers as names and values in turn, so that a name can appear twice. */
+export type Headers = readonly string[];
+
+/** The certificates of a client, as PEM. */
+export interface ClientTls {
+  readonly ca: string;
+  readonly cert: string;
+  readonly key: string;
+}
+
+/** The ways into one server. Streams that are still open end with the test. */
+export class Ways {
+  readonly #address: string;
+  readonly #tls: ClientTls | undefined;
+  readonly #rpc: RpcClient;
+  readonly #answers: Answer[] = [];
+
+  constructor(context: Ending, address: string, tls?: ClientTls) {
+    this.#address = address;
+    this.#tls = tls;
+    this.#rpc = new RpcClient({ endpoints: [address], tls });
+    context.after(() => {
+      for (const answer of this.#answers) answer.close();
+      return this.#rpc.close();
+    });
+  }
+
+  grpc<Name extends RpcName>(asked: Call<Name>, headers: Headers = [], timeoutMs = 60_000): Promise<Answer<ResponseOf<Name>>> {
+    const answer = this.#answerTo(asked);
+    const closed = new AbortController();
+    // On the wire, every kind of call is a stream in both directions.
+    const method = { ...methodOf(asked.service, asked.method), path: asked.path, kind: "bidi" } as Method<unknown, unknown, "bidi">;
+    const stream = this.#rpc.stream(method, { headers, timeoutMs, signal: closed.signal });
+    stream.send(asked.request);
+    if (asked.kind !== "bidi") stream.end();
+    answer.send = (request): void => void stream.send(request);
+    answer.close = (): void => closed.abort();
+    listenTo(stream, {
+      onMessage: (message) => answer.onMessage(message),
+      onEnd: (error) => answer.onEnd(RpcError.is(error) ? errorOf(error) : (error as Error | undefined)?.message),
+    });
+    return answer.begun;
+  }
+
+  gateway(asked: Call, headers: Headers = [], path: string = pathOf(asked)): Promise<Answer> {
+    const answer = this.#answerTo(asked);
+    const options = { method: "POST", headers: ["host", this.#address, ...headers], agent: false, ...this.#tls };
+    const request =
+      this.#tls === undefined
+        ? httpRequest(`http://${this.#address}${path}`, options)
+        : httpsRequest(`https://${this.#address}${path}`, options);
+    request.on("error", (error) => answer.onEnd(error.message));
+    request.on("response", (response) => {
+      answer.httpStatus = response.statusCode!;
+      createInterface(response)
+        .on("line", (line) => answer.onLine(line))
+        .on("error", (error: Error) => answer.onEnd(error.message))
+        .on("close", () => answer.onEnd());
+    });
+    request.end(jsonOf(asked));
+    answer.close = (): void => void request.destroy();
+    return answer.begun;
+  }
+
+  /** Sends the token as browsers must, in the list of protocols. */
+  webSocket(asked: Call, token: string | undefined, path: string = pathOf(asked)): Promise<Answer> {
+    const answer = this.#answerTo(asked);
+    const socket = new WebSocket(`ws://${this.#address}${path}`, token === undefined ? [] : ["Bearer", token]);
+    socket.on("open", () => socket.send(jsonOf(asked)));
+    socket.on("message", (data: Buffer) => answer.onLine(data.toString()));
+    socket.on("error", (error) => answer.onEnd(error.message));
+    socket.on("close", () => answer.onEnd());
+    answer.close = (): void => socket.terminate();
+    return answer.begun;
+  }
+
+  #answerTo(asked: Call): Answer {
+    const answer = new Answer(asked);
+    this.#answers.push(answer);
+    return answer;
+  }
+}
+
+function pathOf({ service, method }: Call): string {
+  return gatewayPathsOf(service, method)[0]!;
+}
+
+function jsonOf({ requestType, request }: Call): string {
+  return JSON.stringify(messageToJson(requestType, request));
+}
