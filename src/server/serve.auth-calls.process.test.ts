@@ -113,12 +113,12 @@ async function users(s: Scene): Promise<void> {
   const withoutPassword = { options: { no_password: true } };
   await s.expect("root", add("longest", "p".repeat(72)), OK);
   await s.expect("root", add("too long", "p".repeat(73)), "UNKNOWN bcrypt: password length exceeds 72 bytes");
-  const refused = s.differs("A user has a password, or `no_password`", { etcd: OK, ours: MANAGEMENT });
-  await s.expect("root", add("empty", ""), refused);
-  await s.expect("root", add("both", "p", withoutPassword), refused);
+  const refused = (reason: string): string => s.differs("A user has a password, or `no_password`", { etcd: OK, ours: invalid(reason) });
+  await s.expect("root", add("empty", ""), refused("password is empty: give one, or say no_password"));
+  await s.expect("root", add("both", "p", withoutPassword), refused("password is given for a user with no_password"));
   await s.expect("root", add("moved", "", { hashedPassword: HASH }), OK);
   await s.expect("nobody", logIn("moved", "moved"), s.differs("`hashedPassword` is taken", { etcd: LOGIN_FAILED, ours: OK }));
-  await s.expect("root", add("no hash", "", { hashedPassword: "x" }), s.differs("`hashedPassword` is taken", { etcd: OK, ours: MANAGEMENT }));
+  await s.expect("root", add("no hash", "", { hashedPassword: "x" }), s.differs("`hashedPassword` is taken", { etcd: OK, ours: invalid("hashedPassword must be a hash of bcrypt, and come without a password") }));
 
   await s.addUser("u", [READ, "a"]);
   await s.logIn("u");
@@ -195,6 +195,10 @@ async function sharedLease(s: Scene): Promise<void> {
   const uses = [call("KV.Put", { key: bytes("h"), lease: ID }), call("Lease.LeaseKeepAlive", { ID })];
   for (const asked of uses) await s.expect("holder", asked, OK);
   await s.expect("holder", call("Lease.LeaseTimeToLive", { ID, keys: true }), DENIED);
+  await s.expect("holder", call("Lease.LeaseLeases"), DENIED);
+  await s.expect("everything", call("Lease.LeaseLeases"), OK);
+  await s.addLeases(...Array.from({ length: 256 }, (_, i) => 100 + i));
+  await s.expect("everything", call("Lease.LeaseLeases"), s.differs("Only root may list more than 256 leases", { etcd: OK, ours: DENIED }));
   await s.put("foreign", 1);
   for (const asked of [...uses, call("Lease.LeaseRevoke", { ID })]) await s.expect("holder", asked, DENIED);
 }

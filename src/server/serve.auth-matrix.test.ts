@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { gatewayPathsOf } from "../api/schema/services.ts";
+import { remoteAttempts } from "./test/auth/every-remote-request.ts";
 import { RPC_CASES } from "./test/auth/every-rpc.ts";
 import { PlantedServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
 import { inBand, unknown } from "./test/auth/outcomes.ts";
@@ -51,6 +52,11 @@ void test("Every WebSocket serves only those who have the right", SOON, async (c
   const server = await PlantedServer.start(context);
   // The paths of the older release lead to the same methods.
   await server.tryAll(gatewayAttempts((path) => (asked, token) => server.ways.webSocket(asked, token, path.replace("/v3/", "/v3beta/"))));
+});
+
+void test("Every request of the protocol of connect() serves only those who have the right", SOON, async (context) => {
+  const server = await PlantedServer.start(context);
+  await server.tryAll(remoteAttempts(server));
 });
 
 void test("The check notices a call that is served although it must be refused", SOON, async (context) => {

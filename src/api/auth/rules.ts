@@ -86,7 +86,7 @@ export const RULES: Rules = {
     LeaseRevoke: anyUser("write"),
     LeaseKeepAlive: anyUser("held"),
     LeaseTimeToLive: anyUser("read"),
-    LeaseLeases: admin("read"),
+    LeaseLeases: anyUser("read"),
   },
   "etcdserverpb.Cluster": {
     MemberAdd: {

@@ -12,6 +12,8 @@ import { encodeLeases } from "../kv-responses.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
+import { NEEDS_ADMIN } from "../../core/kv/accounts/judge.ts";
+import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 
 /**
  * The shortest time to live, in seconds. Shorter ones are raised to it. It is one and a half
@@ -24,6 +26,8 @@ const TTL_MAX = 9_000_000_000;
 const RENEWALS_MAX = 256;
 /** How often a new id is tried if the first one is taken. */
 const ID_TRIES = 8;
+/** Only administrators may list more leases. For anybody else, each lease costs a read of its keys. */
+const JUDGED_LEASES_MAX = 256;
 
 /** Returns the handlers. */
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
@@ -48,9 +52,9 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
       context.admit(call);
       return timeToLive(context, request, caller);
     },
-    LeaseLeases: (_request, call) => {
+    LeaseLeases: (_request, call, caller) => {
       context.admit(call);
-      return leases(context);
+      return leases(context, caller);
     },
   };
 }
@@ -164,9 +168,20 @@ async function timeToLive(
   }
 }
 
-async function leases(context: ServiceContext): Promise<ServiceAnswer<"etcdserverpb.LeaseLeasesResponse">> {
+/** Lists the leases for an administrator, or, as in etcd, for a user who may read all their keys. */
+async function leases(context: ServiceContext, caller: Caller): Promise<ServiceAnswer<"etcdserverpb.LeaseLeasesResponse">> {
+  const { backend } = context;
   try {
-    return encodeLeases(context.heads, context.backend.revision(), await context.backend.leases());
+    const ids = await backend.leases();
+    const denial = backend.internals.gate.refusal(caller, NEEDS_ADMIN);
+    if (denial !== undefined) {
+      if (ids.count > JUDGED_LEASES_MAX) throw denial;
+      const client = backend.clientOf(caller);
+      // The leases are read one after another, so that only the keys of one are in memory.
+      for (let at = 0; at < ids.count; at++)
+        await client.leases.get(leaseFromWords(ids.idHigh[at]!, ids.idLow[at]!)!, { keys: true, timeoutMs: REQUEST_TIMEOUT_MS });
+    }
+    return encodeLeases(context.heads, backend.revision(), ids);
   } catch (error) {
     throw wireError(error);
   }

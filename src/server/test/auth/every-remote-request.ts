@@ -1,0 +1,181 @@
+/**
+ * At least one case for each kind of request of the protocol of connect(), and for each command that
+ * a write can hold. A new kind or command must be added here, or this file does not compile. The
+ * requests are packed by hand, because a client that means harm does not use connect().
+ */
+import { unpackAnswer, type RemoteAnswer } from "../../../api/remote/protocol.ts";
+import type { PROTO_MESSAGES } from "../../../api/schema/tables.ts";
+import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
+import type * as command from "../../../core/kv/commands/command.ts";
+import { CommandBatch } from "../../../core/kv/commands/command.ts";
+import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
+import type { TxnCommand, TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
+import { CLIENT_SESSION_PLACE } from "../../../core/kv/limits.ts";
+import { ResultReader } from "../../../core/kv/results/result.ts";
+import { FEATURE_LEVEL } from "../../../core/levels.ts";
+import { until } from "../../../host/test/until.ts";
+import { bytes } from "../wire.ts";
+import { idOf } from "./accounts.ts";
+import { EMPTY, HELD, KEY, replant, type Attempt, type Expectation, type PlantedServer, type Reply } from "./every-user.ts";
+import { DENIED, OK } from "./outcomes.ts";
+import { call, type RequestOf } from "./ways.ts";
+
+type Request = RequestOf<"Remote.Calls">;
+type Fields = (typeof PROTO_MESSAGES)["d_engine.remote.Request"];
+type RequestKind = { [Name in keyof Fields]: Fields[Name] extends readonly [number, string, "call"] ? Name : never }[keyof Fields];
+type Case = readonly [needs: Expectation["needs"], request: Request, more?: Omit<Expectation, "needs">];
+type Cases<Name extends string> = Readonly<Record<Name, readonly [Case, ...Case[]]>>;
+
+const key = bytes(KEY);
+const PREFIX = { start: bytes("s/"), end: bytes("s0") };
+const EVERYTHING = { start: bytes("\0"), end: undefined };
+const STRANGER = idOf(5);
+const reveals = { reveals: true };
+const revealsAndChanges = { ...reveals, ...replant };
+const onlyMembers = { served: /^INVALID_ARGUMENT .*only members/ };
+const noMember = { served: /^(REFUSED|NOT_FOUND)/ };
+
+const txnOf = (txn: Partial<TxnCommand>): Uint8Array => packTxn({ compare: [], success: [], failure: [], ...txn }, 1_000).slice();
+const packedKeys = (...keys: string[]): Uint8Array => Buffer.concat(keys.map((one) => Uint8Array.of(one.length, 0, 0, 0, ...bytes(one))));
+
+function rangeOf(interval: typeof PREFIX | typeof EVERYTHING): TxnCommandOp {
+  const request = { interval, limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision: undefined } as const;
+  return { kind: "range", request };
+}
+
+function write(add: (batch: CommandBatch) => void): Request {
+  const batch = new CommandBatch(4_096, 100_000, FEATURE_LEVEL);
+  add(batch);
+  return { write: { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) } };
+}
+
+/** Returns a command that no method of a batch makes. */
+function withOp(op: number): Request {
+  const request = write((batch) => batch.limitHistory({ revisionsMax: 1, bytesMax: 1 }));
+  request.write!.commands![4] = op;
+  return request;
+}
+
+const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
+  OP_PUT: [
+    ["write", write((batch) => batch.put(key, key)), replant],
+    ["read and write", write((batch) => batch.put(key, key, { prevKv: true })), revealsAndChanges],
+    ["root", write((batch) => batch.put(bytes("o/k"), key, { lease: HELD })), { undo: ({ engine }) => engine.delete("o/k") }],
+  ],
+  OP_DELETE_KEY: [
+    ["write", write((batch) => batch.deleteKey(key)), replant],
+    ["read and write", write((batch) => batch.deleteKey(key, { prevKv: true })), revealsAndChanges],
+  ],
+  OP_DELETE_RANGE: [
+    ["write", write((batch) => batch.deleteRange(PREFIX)), replant],
+    ["read and write", write((batch) => batch.deleteRange(PREFIX, { prevKv: true })), revealsAndChanges],
+    ["root", write((batch) => batch.deleteRange({ ...PREFIX, end: undefined })), replant],
+  ],
+  OP_COMPARE_AND_SWAP: [["read and write", write((batch) => batch.compareAndSwap(key, bytes("guess"), key))]],
+  OP_INCREMENT: [["read and write", write((batch) => batch.increment(bytes("s/n"), 1))]],
+  OP_TXN: [
+    ["read", write((batch) => batch.txn(txnOf({ success: [rangeOf(PREFIX)] }))), reveals],
+    ["write", write((batch) => batch.txn(txnOf({ failure: [{ kind: "delete", where: key, prevKv: false }] })))],
+  ],
+  OP_COMPACT: [["root", write((batch) => batch.compact(2))]],
+  OP_LEASE_GRANT: [["any user", write((batch) => batch.grantLease(idOf(9), 600_000)), { undo: ({ engine }) => engine.leases.revoke(idOf(9)) }]],
+  OP_LEASE_RENEW: [
+    ["write", write((batch) => batch.renewLeases([EMPTY, HELD]))],
+    ["any user", write((batch) => batch.renewLeases([EMPTY]))],
+  ],
+  OP_LEASE_REVOKE: [["write", write((batch) => batch.revokeLease(HELD)), replant]],
+  OP_SESSION_OPEN: [
+    [
+      "any user",
+      // A client's session is opened by the command at this place of its batch.
+      write((batch) => {
+        for (let place = 0; place < CLIENT_SESSION_PLACE; place++) batch.renewLeases([EMPTY]);
+        batch.openSession({ window: 16, lifeMs: 60_000 });
+      }),
+    ],
+  ],
+  OP_SESSION_CLOSE: [["any user", write((batch) => batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE }))]],
+  OP_ACCOUNTS: [
+    [
+      "root",
+      write((batch) => batch.changeAccounts({ kind: "grantRole", user: "plain", role: "root" })),
+      { undo: ({ engine }) => engine.auth.revokeRole("plain", "root") },
+    ],
+    ["any user", write((batch) => batch.changeAccounts({ kind: "logIn", digest: "0".repeat(43) })), onlyMembers],
+  ],
+  OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ revisionsMax: 1, bytesMax: 1 })), onlyMembers]],
+  OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
+  OP_NO_SPACE: [["any user", withOp(11 satisfies typeof command.OP_NO_SPACE), { served: /^INVALID_ARGUMENT/ }]],
+};
+
+const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
+  hello: [["any user", { hello: 0 }]],
+  ping: [["any user", { ping: true }]],
+  credit: [["any user", { credit: 1 }]],
+  progress: [["any user", { progress: true }]],
+  cancel: [["any user", { cancel: true }]],
+  read: [
+    ["read", { read: { keys: packedKeys(KEY) } }, reveals],
+    ["read", { read: { keys: packedKeys(KEY) }, freshness: { consistency: 2 } }, reveals],
+    ["root", { read: { keys: packedKeys("o/k", KEY) } }, reveals],
+  ],
+  read_txn: [
+    ["read", { read_txn: txnOf({ success: [rangeOf(PREFIX)] }) }, reveals],
+    ["root", { read_txn: txnOf({ failure: [rangeOf(EVERYTHING)] }) }],
+  ],
+  range: [
+    ["read", { range: { txn: txnOf({ success: [rangeOf(PREFIX)] }), bytes_max: 65_536, pin: true } }, reveals],
+    ["root", { range: { txn: txnOf({ success: [rangeOf(EVERYTHING)] }) } }, reveals],
+  ],
+  watch: [
+    ["read", { watch: { ...PREFIX, initial: true, credit_bytes: 65_536 } }, reveals],
+    ["root", { watch: { ...EVERYTHING, initial: true, credit_bytes: 65_536 } }, reveals],
+  ],
+  lease: [
+    ["read", { lease: { id: HELD, keys: true } }, reveals],
+    ["any user", { lease: { id: HELD } }],
+  ],
+  leases: [["root", { leases: true }]],
+  members: [["any user", { members: true }]],
+  inspect: [["any user", { inspect: true }]],
+  hash: [["root", { hash: 0 }]],
+  backup: [["root", { backup: 0 }]],
+  move_leader: [["root", { move_leader: STRANGER }, noMember]],
+  change: [
+    ["root", { change: { what: "remove", id: STRANGER } }, { served: /^(OK|REFUSED|NOT_FOUND)/ }],
+    ["root", { change: { what: "update", id: STRANGER, peer_address: "127.0.0.1:1" } }, noMember],
+    ["root", { change: { what: "repair", id: STRANGER } }, noMember],
+  ],
+};
+
+/** Returns the outcome that an answer tells, or undefined if more must come. */
+function outcomeOf(answer: RemoteAnswer): string | undefined {
+  if (answer.kind === "failed") return answer.error.code === "PERMISSION_DENIED" ? DENIED : `${answer.error.code} ${answer.error.message}`;
+  if (answer.kind === "watched" && answer.count === 0) return undefined;
+  if (answer.kind !== "written") return OK;
+  for (const results = new ResultReader(answer.results); results.next(); )
+    if (results.refusal !== undefined) return results.refusal.code.endsWith("Denied") ? DENIED : results.refusal.code;
+  return OK;
+}
+
+async function send(server: PlantedServer, request: Request, token: string | undefined): Promise<Reply> {
+  const hasNoAnswer = request.credit !== undefined || request.progress !== undefined || request.cancel !== undefined;
+  const first = hasNoAnswer ? { ping: true } : request;
+  const stream = await server.ways.grpc(call("Remote.Calls", { id: 1, timeout_ms: 30_000, ...first }), token === undefined ? [] : ["token", token]);
+  if (hasNoAnswer && stream.error === undefined) for (const one of [request, first]) stream.send({ id: 1, ...one });
+  const outcomes = (): readonly string[] => stream.messages.flatMap((message) => outcomeOf(unpackAnswer(message)) ?? []);
+  await until(() => stream.error !== undefined || outcomes().length >= (hasNoAnswer ? 2 : 1));
+  const outcome = stream.error ?? outcomes().find((one) => one !== OK) ?? OK;
+  return { outcome, shows: (secret) => stream.shows(secret), close: stream.close };
+}
+
+export function remoteAttempts(server: PlantedServer): readonly Attempt[] {
+  return Object.entries({ ...REQUESTS, ...COMMANDS }).flatMap(([name, cases]) =>
+    cases.map(([needs, request, more], number) => ({
+      name: `${name}, case ${number}`,
+      needs,
+      send: (token: string | undefined) => send(server, request, token),
+      ...more,
+    })),
+  );
+}
