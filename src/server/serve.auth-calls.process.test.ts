@@ -20,11 +20,13 @@ const range = (key: string, end?: string): Call => call("KV.Range", keys(key, en
 const logIn = (name: string, password: string): Call => call("Auth.Authenticate", { name, password });
 
 /** Returns what a junk token gets, given what a call without a token gets. */
-function withJunk(withoutToken: string): string {
-  if (withoutToken.startsWith(OK)) return BAD_TOKEN;
-  const form = [(outcome: string) => outcome, unknown, inBand].find((each) => each(NO_USER) === withoutToken);
-  // Otherwise the request itself is wrong, and that is checked first.
-  return form?.(BAD_TOKEN) ?? withoutToken;
+function withJunk(s: Scene, withoutToken: string): string {
+  if (withoutToken.startsWith(OK) || withoutToken === NO_USER) return BAD_TOKEN;
+  if (withoutToken === inBand(NO_USER)) return inBand(BAD_TOKEN);
+  if (withoutToken === unknown(NO_USER))
+    return s.differs("Locks and elections refuse a bad token with UNAUTHENTICATED", { etcd: unknown(BAD_TOKEN), ours: BAD_TOKEN });
+  // The request itself is wrong, and that is checked first.
+  return withoutToken;
 }
 
 void describe("Users and roles work as in etcd", { concurrency: true }, () => {
@@ -33,7 +35,7 @@ void describe("Users and roles work as in etcd", { concurrency: true }, () => {
     await prepareTable(s);
     s.tokens.set("junk", "junk");
     for (const [number, { asked, cells, seen, ours }] of TABLE.entries()) {
-      await s.expect("junk", asked, withJunk(cells[0]));
+      await s.expect("junk", asked, withJunk(s, cells[0]));
       for (const [column, user] of USERS.entries()) {
         const etcd = cells[column]!;
         const answer = await s.ask(user, asked, etcd === "DEADLINE_EXCEEDED" ? 300 : undefined);

@@ -169,7 +169,7 @@ async function grpcHeaders(s: Scene, token: string): Promise<void> {
     [OK, "authorization", `Bearer ${token}`],
     [BAD_TOKEN, "authorization", `bearer ${token}`],
     [BAD_TOKEN, "authorization", `Basic ${token}`],
-    [BAD_TOKEN, "token", `${token} `],
+    [s.differs("A header of gRPC that ends with a space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }), "token", `${token} `],
     [BAD_TOKEN, "token", ""],
     [OK, "token", token, "token", "junk"],
     [BAD_TOKEN, "token", "junk", "token", token],

@@ -8,17 +8,19 @@ import { gatewayPathsOf } from "../api/schema/services.ts";
 import { remoteAttempts } from "./test/auth/every-remote-request.ts";
 import { RPC_CASES } from "./test/auth/every-rpc.ts";
 import { PlantedServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
-import { inBand, unknown } from "./test/auth/outcomes.ts";
+import { BAD_TOKEN, inBand, unknown } from "./test/auth/outcomes.ts";
 import { RPCS, type Call } from "./test/auth/ways.ts";
 
 const SOON = { timeout: 120_000 };
 
 type Send = (asked: Call, token: string | undefined) => Promise<Reply>;
 
+const ofRecipe = (outcome: string): string => (outcome === BAD_TOKEN ? outcome : unknown(outcome));
+
 /** Returns the attempts of one RPC in one way. */
 function attemptsOf(rpc: Call, send: Send): readonly Attempt[] {
   if (rpc.name === "Remote.Calls") return [];
-  const refusal = rpc.name === "Watch.Watch" ? { refusal: inBand } : /^(Lock|Election)\./.test(rpc.name) && { refusal: unknown };
+  const refusal = rpc.name === "Watch.Watch" ? { refusal: inBand } : /^(Lock|Election)\./.test(rpc.name) && { refusal: ofRecipe };
   return RPC_CASES[rpc.name].map(([needs, request, more], number) => ({
     name: `${rpc.name}, case ${number}`,
     needs,

@@ -169,8 +169,7 @@ void test("etcdctl's commands for members, leases and status work", { skip: SKIP
   assert.equal((await run("lease", "keep-alive", "--once", lease)).out, `lease ${lease} keepalived with TTL(100)\n`);
   assert.equal((await run("lease", "revoke", lease)).out, `lease ${lease} revoked\n`);
   assert.equal((await run("get", "leased")).out, "");
-  // Commands that are not served must be refused, and not answered wrongly.
-  assert.match((await run("user", "add", "u", "--new-user-password=p")).out, /Unimplemented|not supported/);
+  assert.equal((await run("user", "add", "u", "--new-user-password=p")).out, "User u created\n");
 });
 
 void test(

@@ -76,9 +76,9 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
     RoleAdd: ({ name }, call, caller) =>
       change(call, caller, { kind: "addRole", role: nameOf(name, name === "" ? "roleEmpty" : "nameTooLong"), grants: [] }),
     RoleGet: ({ role }) => {
-      const grants = role === ROOT ? [EVERYTHING] : gate.accounts.role(role)?.grants;
+      const grants = gate.accounts.role(role)?.grants;
       if (grants === undefined) throw etcdError("roleNotFound");
-      return { header: context.header(), perm: grants.map(permissionMessage) };
+      return { header: context.header(), perm: (role === ROOT ? [EVERYTHING] : grants).map(permissionMessage) };
     },
     RoleList: () => ({ header: context.header(), roles: namesOf(gate.accounts.roles()) }),
     RoleDelete: ({ role }, call, caller) => change(call, caller, { kind: "deleteRole", role: nameOf(role, "roleNotFound") }),

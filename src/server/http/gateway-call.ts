@@ -229,7 +229,8 @@ export class GatewayCall implements AsyncIterable<unknown> {
     const failure = asRpcError(error);
     if (!this.#hasBegun) {
       this.#finish();
-      this.#call.respond(httpStatusOf(failure.code), JSON_TYPE, errorJson(failure));
+      // As in etcd, the error of a stream is nested even if it is the only line.
+      this.#call.respond(httpStatusOf(failure.code), JSON_TYPE, `{"error":${errorJson(failure)}}`);
       return;
     }
     this.#line({ error: JSON.parse(errorJson(failure)) });

@@ -7,7 +7,7 @@ import { unpackAnswer, type RemoteAnswer } from "../../../api/remote/protocol.ts
 import type { PROTO_MESSAGES } from "../../../api/schema/tables.ts";
 import { BATCH_PREFIX_BYTES } from "../../../core/batch.ts";
 import type * as command from "../../../core/kv/commands/command.ts";
-import { CommandBatch } from "../../../core/kv/commands/command.ts";
+import { CommandBatch, NO_SPACE_BYTES, OP_NO_SPACE } from "../../../core/kv/commands/command.ts";
 import { packTxn } from "../../../core/kv/commands/txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "../../../core/kv/commands/txn-command.ts";
 import { CLIENT_SESSION_PLACE } from "../../../core/kv/limits.ts";
@@ -29,6 +29,8 @@ type Cases<Name extends string> = Readonly<Record<Name, readonly [Case, ...Case[
 const key = bytes(KEY);
 const PREFIX = { start: bytes("s/"), end: bytes("s0") };
 const EVERYTHING = { start: bytes("\0"), end: undefined };
+/** The place of the operation in the header of a command. */
+const OP_AT = 4;
 const STRANGER = idOf(5);
 const reveals = { reveals: true };
 const revealsAndChanges = { ...reveals, ...replant };
@@ -49,10 +51,10 @@ function write(add: (batch: CommandBatch) => void): Request {
   return { write: { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) } };
 }
 
-/** Returns a command that no method of a batch makes. */
-function withOp(op: number): Request {
-  const request = write((batch) => batch.limitHistory({ revisionsMax: 1, bytesMax: 1 }));
-  request.write!.commands![4] = op;
+/** Returns the command with which a leader refuses a write for lack of space. No batch makes one. */
+function noSpace(): Request {
+  const request = write((batch) => batch.txn(new Uint8Array(NO_SPACE_BYTES)));
+  request.write!.commands![OP_AT] = OP_NO_SPACE;
   return request;
 }
 
@@ -80,7 +82,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   OP_COMPACT: [["root", write((batch) => batch.compact(2))]],
   OP_LEASE_GRANT: [["any user", write((batch) => batch.grantLease(idOf(9), 600_000)), { undo: ({ engine }) => engine.leases.revoke(idOf(9)) }]],
   OP_LEASE_RENEW: [
-    ["write", write((batch) => batch.renewLeases([EMPTY, HELD]))],
+    ["write", write((batch) => batch.renewLeases([HELD]))],
     ["any user", write((batch) => batch.renewLeases([EMPTY]))],
   ],
   OP_LEASE_REVOKE: [["write", write((batch) => batch.revokeLease(HELD)), replant]],
@@ -94,7 +96,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
       }),
     ],
   ],
-  OP_SESSION_CLOSE: [["any user", write((batch) => batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE }))]],
+  OP_SESSION_CLOSE: [["any user", write((batch) => batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE })), { served: "sessionGone" }]],
   OP_ACCOUNTS: [
     [
       "root",
@@ -105,7 +107,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   ],
   OP_HISTORY_LIMITS: [["any user", write((batch) => batch.limitHistory({ revisionsMax: 1, bytesMax: 1 })), onlyMembers]],
   OP_FREE_HISTORY: [["any user", write((batch) => batch.freeHistory(2)), onlyMembers]],
-  OP_NO_SPACE: [["any user", withOp(11 satisfies typeof command.OP_NO_SPACE), { served: /^INVALID_ARGUMENT/ }]],
+  OP_NO_SPACE: [["any user", noSpace(), onlyMembers]],
 };
 
 const REQUESTS: Cases<Exclude<RequestKind, "write">> = {

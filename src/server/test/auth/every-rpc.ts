@@ -154,7 +154,7 @@ export const RPC_CASES: Cases = {
   ],
   "RaftClientService.HandleClientScan": [
     ["read", { prefix: PREFIX.key }, reveals],
-    ["root", {}, reveals],
+    ["root", { prefix: bytes("s") }, reveals],
   ],
   "RaftClientService.Watch": [["read", { key }, { ...reveals, waitsForEvent: true }]],
   "RaftClientService.WatchMembership": [["any user", {}]],

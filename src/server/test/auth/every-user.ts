@@ -81,7 +81,7 @@ export class PlantedServer extends ServerAccounts {
   }
 
   static async start(context: Ending): Promise<PlantedServer> {
-    const { engine, address } = await startServed(context);
+    const { engine, address } = await startServed(context, { auth: { bcryptCost: 4 } });
     const server = new PlantedServer(context, engine, address);
     await Promise.all([
       server.addUser("stale"),

@@ -54,6 +54,9 @@ export function call<Name extends RpcName>(name: Name, request?: RequestOf<Name>
   return { ...RPCS.find((rpc) => rpc.name === name)!, name, request: request ?? {} };
 }
 
+/** These streams end by themselves, and are read to their end. */
+const ENDING_STREAMS: ReadonlySet<RpcName> = new Set(["KV.RangeStream", "Maintenance.Snapshot"]);
+
 /** What a server has answered so far. A stream stays open, and adds to it until it is closed. */
 export class Answer<Response = any> {
   readonly messages: Response[] = [];
@@ -90,7 +93,7 @@ export class Answer<Response = any> {
 
   onMessage(message: Response): void {
     this.messages.push(message);
-    if (this.#call.kind !== "unary") this.#begin();
+    if (this.#call.kind !== "unary" && !ENDING_STREAMS.has(this.#call.name)) this.#begin();
   }
 
   /** Takes a line of the gateway. The lines of a stream are wrapped in `result` or `error`. */
