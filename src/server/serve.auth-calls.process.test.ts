@@ -24,7 +24,10 @@ function withJunk(s: Scene, withoutToken: string): string {
   if (withoutToken.startsWith(OK) || withoutToken === NO_USER) return BAD_TOKEN;
   if (withoutToken === inBand(NO_USER)) return inBand(BAD_TOKEN);
   if (withoutToken === unknown(NO_USER))
-    return s.differs("Locks and elections refuse a bad token with UNAUTHENTICATED", { etcd: unknown(BAD_TOKEN), ours: BAD_TOKEN });
+    return s.differs("Locks and elections refuse a bad token with UNAUTHENTICATED", {
+      etcd: unknown(BAD_TOKEN),
+      ours: BAD_TOKEN,
+    });
   // The request itself is wrong, and that is checked first.
   return withoutToken;
 }
@@ -115,12 +118,20 @@ async function users(s: Scene): Promise<void> {
   const withoutPassword = { options: { no_password: true } };
   await s.expect("root", add("longest", "p".repeat(72)), OK);
   await s.expect("root", add("too long", "p".repeat(73)), "UNKNOWN bcrypt: password length exceeds 72 bytes");
-  const refused = (reason: string): string => s.differs("A user has a password, or `no_password`", { etcd: OK, ours: invalid(reason) });
+  const refused = (reason: string): string =>
+    s.differs("A user has a password, or `no_password`", { etcd: OK, ours: invalid(reason) });
   await s.expect("root", add("empty", ""), refused("password is empty: give one, or say no_password"));
   await s.expect("root", add("both", "p", withoutPassword), refused("password is given for a user with no_password"));
   await s.expect("root", add("moved", "", { hashedPassword: HASH }), OK);
   await s.expect("nobody", logIn("moved", "moved"), s.differs("`hashedPassword` is taken", { etcd: LOGIN_FAILED, ours: OK }));
-  await s.expect("root", add("no hash", "", { hashedPassword: "x" }), s.differs("`hashedPassword` is taken", { etcd: OK, ours: invalid("hashedPassword must be a hash of bcrypt, and come without a password") }));
+  await s.expect(
+    "root",
+    add("no hash", "", { hashedPassword: "x" }),
+    s.differs("`hashedPassword` is taken", {
+      etcd: OK,
+      ours: invalid("hashedPassword must be a hash of bcrypt, and come without a password"),
+    }),
+  );
 
   await s.addUser("u", [READ, "a"]);
   await s.logIn("u");
@@ -128,7 +139,11 @@ async function users(s: Scene): Promise<void> {
   await s.expect("root", add("certified", "", withoutPassword), OK);
   for (const asked of [logIn("missing", "p"), logIn("u", "wrong"), logIn("u", "")]) await s.expect("nobody", asked, LOGIN_FAILED);
   const etcd = "UNKNOWN auth: authentication failed, password was given for no password user";
-  await s.expect("nobody", logIn("certified", "p"), s.differs("A login that fails always gets the same answer", { etcd, ours: LOGIN_FAILED }));
+  await s.expect(
+    "nobody",
+    logIn("certified", "p"),
+    s.differs("A login that fails always gets the same answer", { etcd, ours: LOGIN_FAILED }),
+  );
   // Clients send the token that has ended along with their new login.
   s.tokens.set("junk", "junk");
   await s.expect("junk", logIn("u", passwordOf("u")), OK);
@@ -155,10 +170,20 @@ async function roles(s: Scene): Promise<void> {
   await s.expect("root", call("Auth.UserRevokeRole", { name: "u", role: "twice" }), failed("role is not granted to the user"));
   await s.expect("root", call("Auth.UserGrantRole", { user: "u", role: "u" }), OK);
   s.check("a role that was granted twice", (await s.must(call("Auth.UserGet", { name: "u" }))).roles, ["u"]);
-  for (const right of [[READ, ""], [READ, "", "b"], [READ, "b", "b"], [READ, "b", "a"]] as const) await s.expect("root", grant("u", right), MANAGEMENT);
+  for (const right of [
+    [READ, ""],
+    [READ, "", "b"],
+    [READ, "b", "b"],
+    [READ, "b", "a"],
+  ] as const)
+    await s.expect("root", grant("u", right), MANAGEMENT);
   await s.expect("root", call("Auth.RoleGrantPermission", { name: "u" }), invalid("permission not given"));
   await s.expect("root", grant("twice", [7, "x"]), s.differs("An unknown type of permission", { etcd: OK, ours: MANAGEMENT }));
-  await s.expect("root", call("Auth.RoleRevokePermission", { role: "u", ...keys("x") }), failed("permission is not granted to the role"));
+  await s.expect(
+    "root",
+    call("Auth.RoleRevokePermission", { role: "u", ...keys("x") }),
+    failed("permission is not granted to the role"),
+  );
   await s.must(grant("u", [WRITE, "a"]));
   s.check("a permission that was granted again", await rightsOf(s, "u"), [[WRITE, "a", ""]]);
   await s.expect("u", range("a"), DENIED);
@@ -184,7 +209,8 @@ async function intervals(s: Scene): Promise<void> {
   await s.addRole("joined", "second", [READ, "b", "c"]);
   await s.addUser("everything", [READ, "\0", "\0"]);
   await Promise.all([s.logIn("joined"), s.logIn("everything")]);
-  for (const asked of [range("a", "c"), range("k", "k\0\0"), range("y", "\0"), range("\xff")]) await s.expect("joined", asked, OK);
+  for (const asked of [range("a", "c"), range("k", "k\0\0"), range("y", "\0"), range("\xff")])
+    await s.expect("joined", asked, OK);
   for (const asked of [range("a", "e"), range("c"), range("k", "k\0\0\0"), range("w", "\0"), range("b", "a")])
     await s.expect("joined", asked, DENIED);
   await s.expect("everything", range("\0", "\0"), OK);
@@ -200,7 +226,11 @@ async function sharedLease(s: Scene): Promise<void> {
   await s.expect("holder", call("Lease.LeaseLeases"), DENIED);
   await s.expect("everything", call("Lease.LeaseLeases"), OK);
   await s.addLeases(...Array.from({ length: 256 }, (_, i) => 100 + i));
-  await s.expect("everything", call("Lease.LeaseLeases"), s.differs("Only root may list more than 256 leases", { etcd: OK, ours: DENIED }));
+  await s.expect(
+    "everything",
+    call("Lease.LeaseLeases"),
+    s.differs("Only root may list more than 256 leases", { etcd: OK, ours: DENIED }),
+  );
   await s.put("foreign", 1);
   for (const asked of [...uses, call("Lease.LeaseRevoke", { ID })]) await s.expect("holder", asked, DENIED);
 }
@@ -222,29 +252,49 @@ async function recipes(s: Scene): Promise<void> {
   }
   await s.expect("read", call("Election.Leader", { name }), OK);
   await s.expect("read", call("Election.Observe", { name }), OK);
-  for (const [user, ours] of [["write", DENIED], ["nobody", NO_USER]] as const) {
+  for (const [user, ours] of [
+    ["write", DENIED],
+    ["nobody", NO_USER],
+  ] as const) {
     const expected = s.differs("Observe without the right to read fails", { etcd: "OK without a message", ours: unknown(ours) });
     await s.expect(user, call("Election.Observe", { name }), expected);
   }
   await s.put("lk/data");
   await s.expect("both", call("Lock.Unlock", { key: bytes("lk/data") }), OK);
   const { count } = await s.must(call("KV.Range", keys("lk/data")));
-  s.check("a key that is no lock's, after Unlock", count, s.differs("Unlock deletes only the key of a lock", { etcd: 0, ours: 1 }));
+  s.check(
+    "a key that is no lock's, after Unlock",
+    count,
+    s.differs("Unlock deletes only the key of a lock", { etcd: 0, ours: 1 }),
+  );
 }
 
 async function streams(s: Scene): Promise<void> {
   await s.addUser("watcher", [READ, "kept"], [READ, "taken"]);
   await s.logIn("watcher");
   const watches = await s.ask("watcher", call("Watch.Watch", { create_request: { ...keys("taken"), watch_id: idOf(1) } }));
-  for (const [key, id] of [["never", 2], ["kept", 3]] as const) watches.send({ create_request: { ...keys(key), watch_id: idOf(id) } });
+  for (const [key, id] of [
+    ["never", 2],
+    ["kept", 3],
+  ] as const)
+    watches.send({ create_request: { ...keys(key), watch_id: idOf(id) } });
   await until(() => watches.messages.length === 3);
-  s.check("a stream goes on after a refusal", watches.messages.map(({ canceled }) => canceled), [false, true, false]);
+  s.check(
+    "a stream goes on after a refusal",
+    watches.messages.map(({ canceled }) => canceled),
+    [false, true, false],
+  );
   await s.must(call("Auth.RoleRevokePermission", { role: "watcher", ...keys("taken") }));
   await s.put("kept");
   // etcd looks at the rights only when a watch is created, so there is nothing more to ask it.
   if (!s.differs("A stream is judged again", { etcd: false, ours: true })) return;
   await s.put("taken");
   await until(() => watches.messages.length === 5);
-  const told = watches.messages.slice(3).map((one) => [one.watch_id, one.events.length, one.canceled && `in band: ${one.cancel_reason}`]);
-  s.check("only the watch that has lost its right ends", told, [[idOf(1), 0, inBand(DENIED)], [idOf(3), 1, false]]);
+  const told = watches.messages
+    .slice(3)
+    .map((one) => [one.watch_id, one.events.length, one.canceled && `in band: ${one.cancel_reason}`]);
+  s.check("only the watch that has lost its right ends", told, [
+    [idOf(1), 0, inBand(DENIED)],
+    [idOf(3), 1, false],
+  ]);
 }

@@ -58,7 +58,10 @@ void describe("Real clients log in", { concurrency: 4 }, () => {
     await assert.rejects(app.get("other").string(), EtcdPermissionDeniedError);
     await s.must(call("Auth.UserChangePassword", { name: "app", password: passwordOf("app") }));
     assert.equal(await app.get("app/k").string(), "1");
-    await app.lock("app/lock").ttl(2).do(() => assert.rejects(app.lock("app/lock").ttl(2).acquire(), EtcdLockFailedError));
+    await app
+      .lock("app/lock")
+      .ttl(2)
+      .do(() => assert.rejects(app.lock("app/lock").ttl(2).acquire(), EtcdLockFailedError));
 
     const watcher = await app.watch().key("news").create();
     await Promise.all([once(watcher, "put"), s.put("news")]);
@@ -72,7 +75,9 @@ void describe("Real clients log in", { concurrency: 4 }, () => {
     async (start, context) => {
       const s = await start();
       const run = async (line: string, expected: string | RegExp): Promise<void> => {
-        const printed = await etcdctl(s.address, ["--command-timeout=30s", "--dial-timeout=30s", ...line.split(" ")], { program: NEWEST_ETCDCTL! });
+        const printed = await etcdctl(s.address, ["--command-timeout=30s", "--dial-timeout=30s", ...line.split(" ")], {
+          program: NEWEST_ETCDCTL!,
+        });
         const { out } = comparable(printed);
         s.check(line, typeof expected !== "string" && expected.test(out) ? expected : out, expected);
       };
@@ -82,13 +87,18 @@ void describe("Real clients log in", { concurrency: 4 }, () => {
       await run("--user=root:r role add own", "Role own created\n");
       await run("--user=root:r role grant-permission own readwrite --prefix app/", "Role own updated\n");
       await run("--user=root:r user grant-role app own", "Role own is granted to user app\n");
-      await run("--user=app:a role get own", "Role own\nKV Read:\n\t[app/, app0) (prefix app/)\nKV Write:\n\t[app/, app0) (prefix app/)\n");
+      await run(
+        "--user=app:a role get own",
+        "Role own\nKV Read:\n\t[app/, app0) (prefix app/)\nKV Write:\n\t[app/, app0) (prefix app/)\n",
+      );
       await run("--user=app:wrong get app/k", /Error: etcdserver: authentication failed/);
       await run("--user=app:a get other", /Error: etcdserver: permission denied/);
       await run("--user=app:a put app/k 1", "OK\n");
       await run("--user=app:a lock app/lock echo inside", "inside\n");
       if (!s.isOurs) return;
-      const watch = new Program(context, ["--endpoints", s.address, "--user=app:a", "watch", "--rev=1", "app/k"], { command: [NEWEST_ETCDCTL!] });
+      const watch = new Program(context, ["--endpoints", s.address, "--user=app:a", "watch", "--rev=1", "app/k"], {
+        command: [NEWEST_ETCDCTL!],
+      });
       await watch.said(/PUT\napp\/k\n1\n/);
       await run("--user=root:r user revoke-role app own", "Role own is revoked from user app\n");
       await watch.said(/watch is canceled by the server/);

@@ -24,17 +24,26 @@ const WANTED = { common: "Auth|^TestUser|Role", e2e: "Auth" } as const;
 const LEFT_OUT: readonly string[] = ["^TestNone$"];
 
 for (const [folder, wanted] of Object.entries(WANTED)) {
-  const skip = (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS and NEWEST_ETCDCTL name no tests and no etcdctl";
+  const skip =
+    (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS and NEWEST_ETCDCTL name no tests and no etcdctl";
   void test(`etcd's own tests of auth pass: ${folder}`, { skip, timeout: 540_000 }, async (context) => {
     const programs = temporaryDirectory(context);
     writeFileSync(path.join(programs, "etcd"), SCRIPT, { mode: 0o755 });
     symlinkSync(NEWEST_ETCDCTL!, path.join(programs, "etcdctl"));
     const cwd = path.join(MODULE!, folder);
-    const flags = ["-test.v", "-test.timeout=8m", `-test.run=${wanted}`, `-test.skip=${LEFT_OUT.join("|")}`, `-bin-dir=${programs}`];
+    const flags = [
+      "-test.v",
+      "-test.timeout=8m",
+      `-test.run=${wanted}`,
+      `-test.skip=${LEFT_OUT.join("|")}`,
+      `-bin-dir=${programs}`,
+    ];
     const tests = new Program(context, flags, { command: [path.join(cwd, "auth-tests")], cwd });
     const code = await tests.ended;
     const named = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
-    context.diagnostic(`${named("PASS").length} of etcd's tests have passed, and ${named("SKIP").length} have skipped themselves`);
+    context.diagnostic(
+      `${named("PASS").length} of etcd's tests have passed, and ${named("SKIP").length} have skipped themselves`,
+    );
     assert.deepEqual([code, named("FAIL")], [0, []], tests.stdout.slice(-20_000));
     assert.notEqual(named("PASS").length, 0);
   });

@@ -106,17 +106,28 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
 
   scene("A signed token survives a restart, and ends with its password or its user", async (start, context) => {
     const s = await startWithUser(start, signedTokens(context, 600));
-    const [head, claims] = s.tokens.get("u")!.split(".", 2).map((part) => JSON.parse(Buffer.from(part, "base64url").toString()));
+    const [head, claims] = s.tokens
+      .get("u")!
+      .split(".", 2)
+      .map((part) => JSON.parse(Buffer.from(part, "base64url").toString()));
     const { authRevision } = await s.must(call("Auth.AuthStatus"));
     s.check("the token", [head.alg, claims.username, claims.revision, typeof claims.exp], ["RS256", "u", authRevision, "number"]);
     await restart(s);
     await s.expect("u", READ_A, OK);
     await s.must(call("Auth.RoleAdd", { name: "other" }));
     const afterChange = s.differs("A signed token survives changes", { etcd: OLD_REVISION, ours: OK });
-    const [serializable, txn] = [call("KV.Range", { ...keys("a"), serializable: true }), call("KV.Txn", { success: [{ request_put: PUT_A.request }] })];
+    const [serializable, txn] = [
+      call("KV.Range", { ...keys("a"), serializable: true }),
+      call("KV.Txn", { success: [{ request_put: PUT_A.request }] }),
+    ];
     for (const asked of [READ_A, serializable, PUT_A, txn]) await s.expect("u", asked, afterChange);
     await s.expect("u", WATCH_A, inBand(afterChange));
-    for (const asked of [call("Lease.LeaseGrant", { TTL: 100 }), call("Cluster.MemberList"), call("Maintenance.Status"), call("Auth.UserGet", { name: "u" })])
+    for (const asked of [
+      call("Lease.LeaseGrant", { TTL: 100 }),
+      call("Cluster.MemberList"),
+      call("Maintenance.Status"),
+      call("Auth.UserGet", { name: "u" }),
+    ])
       await s.expect("u", asked, OK);
     for (const asked of [call("Auth.UserList"), call("Auth.RoleAdd", { name: "one more" })]) await s.expect("root", asked, OK);
     await endsOfTokens(s, s.differs("A signed token survives changes", { etcd: OLD_REVISION, ours: BAD_TOKEN }));
@@ -131,7 +142,11 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
     };
     const server = issue("server", "server");
     const files = ["--cert-file", fileWith(context, server.cert), "--key-file", fileWith(context, server.key)];
-    const s = await startWithUser(start, [...files, "--trusted-ca-file", fileWith(context, ca), "--client-cert-auth"], issue("root"));
+    const s = await startWithUser(
+      start,
+      [...files, "--trusted-ca-file", fileWith(context, ca), "--client-cert-auth"],
+      issue("root"),
+    );
     const told = "A certificate whose name is no user";
     for (const [name, read, list] of [
       ["root", OK, OK],
@@ -141,7 +156,11 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
     ] as const) {
       const ways = new Ways(context, s.address, issue(name));
       const answers = await Promise.all([ways.grpc(READ_A), ways.grpc(call("Auth.UserList"))]);
-      s.check(`the common name "${name}"`, answers.map(({ outcome }) => outcome), [read, list]);
+      s.check(
+        `the common name "${name}"`,
+        answers.map(({ outcome }) => outcome),
+        [read, list],
+      );
     }
     // These calls come with root's certificate.
     s.tokens.set("junk", "junk");
@@ -169,7 +188,11 @@ async function grpcHeaders(s: Scene, token: string): Promise<void> {
     [OK, "authorization", `Bearer ${token}`],
     [BAD_TOKEN, "authorization", `bearer ${token}`],
     [BAD_TOKEN, "authorization", `Basic ${token}`],
-    [s.differs("A header of gRPC that ends with a space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }), "token", `${token} `],
+    [
+      s.differs("A header of gRPC that ends with a space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }),
+      "token",
+      `${token} `,
+    ],
     [BAD_TOKEN, "token", ""],
     [OK, "token", token, "token", "junk"],
     [BAD_TOKEN, "token", "junk", "token", token],
@@ -205,6 +228,10 @@ async function gatewayHeaders(s: Scene, token: string): Promise<void> {
   const renewal = await s.ways.gateway(call("Lease.LeaseKeepAlive", { ID: idOf(1) }));
   const { code, message } = JSON.parse(renewal.text).error;
   s.check("a renewal without a token", [renewal.httpStatus, code, message], [400, 3, "etcdserver: user name is empty"]);
-  for (const [given, expected] of [[token, OK], ["junk", inBand(BAD_TOKEN)], [undefined, inBand(NO_USER)]] as const)
+  for (const [given, expected] of [
+    [token, OK],
+    ["junk", inBand(BAD_TOKEN)],
+    [undefined, inBand(NO_USER)],
+  ] as const)
     s.check(`a WebSocket with the token ${given}`, (await s.ways.webSocket(WATCH_A, given)).outcome, expected);
 }

@@ -47,13 +47,17 @@ void test("Every RPC over gRPC serves only those who have the right", SOON, asyn
 
 void test("Every path of the gateway serves only those who have the right", SOON, async (context) => {
   const server = await PlantedServer.start(context);
-  await server.tryAll(gatewayAttempts((path) => (asked, token) => server.ways.gateway(asked, headersOf("authorization", token), path)));
+  await server.tryAll(
+    gatewayAttempts((path) => (asked, token) => server.ways.gateway(asked, headersOf("authorization", token), path)),
+  );
 });
 
 void test("Every WebSocket serves only those who have the right", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   // The paths of the older release lead to the same methods.
-  await server.tryAll(gatewayAttempts((path) => (asked, token) => server.ways.webSocket(asked, token, path.replace("/v3/", "/v3beta/"))));
+  await server.tryAll(
+    gatewayAttempts((path) => (asked, token) => server.ways.webSocket(asked, token, path.replace("/v3/", "/v3beta/"))),
+  );
 });
 
 void test("Every request of the protocol of connect() serves only those who have the right", SOON, async (context) => {
@@ -64,7 +68,13 @@ void test("Every request of the protocol of connect() serves only those who have
 void test("The check notices a call that is served although it must be refused", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   const asRoot: Send = (asked) => server.ask("root", asked);
-  const tryAsRoot = (name: string): Promise<void> => server.tryAll(attemptsOf(RPCS.find((rpc) => rpc.name === name)!, asRoot));
+  const tryAsRoot = (name: string): Promise<void> =>
+    server.tryAll(
+      attemptsOf(
+        RPCS.find((rpc) => rpc.name === name)!,
+        asRoot,
+      ),
+    );
   await assert.rejects(tryAsRoot("KV.Range"), /as writer shows a secret/);
   await assert.rejects(tryAsRoot("KV.Put"), /has changed something/);
 });

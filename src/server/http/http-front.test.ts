@@ -82,7 +82,7 @@ void test("The gateway answers errors with code, text and HTTP status", async (c
     json: { error: "etcdserver: key is not provided", code: 3, message: "etcdserver: key is not provided", details: [] },
   });
   assert.equal((await post(address, "/v3/lease/revoke", { ID: 5 })).status, 404);
-  assert.equal((await post(address, "/v3/auth/user/add", {})).status, 501);
+  assert.equal((await post(address, "/v3/maintenance/alarm", { action: "ACTIVATE", alarm: "NOSPACE" })).status, 501);
   for (const body of ["{", "[]", '{"key":1}', '{"key":"?"}', '{"limit":"x"}', '{"limit":1e99}', '{"sort_order":"NO"}']) {
     assert.equal((await post(address, "/v3/kv/range", body)).json.code, 3, body);
   }

@@ -187,7 +187,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
       "etcd_server_learner_promote_failures",
       "etcd_server_learner_promote_successes",
     ],
-    instead: "absent: there are no users and no feature gates, and promotions are in the log",
+    instead: "absent: AuthStatus has the revision of the accounts, there are no feature gates, and promotions are in the log",
   },
   {
     names: [

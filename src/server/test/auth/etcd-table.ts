@@ -69,7 +69,10 @@ export const TABLE: readonly TableRow[] = [
   row(call("KV.Range", keys("bb")), uAndRoot()),
   row(call("KV.Range", keys("d", "a")), root()),
   row(call("KV.Range"), all(invalid("key is not provided"))),
-  row(call("KV.Range", { ...keys("z"), revision: 9_999 }), root("OUT_OF_RANGE etcdserver: mvcc: required revision is a future revision")),
+  row(
+    call("KV.Range", { ...keys("z"), revision: 9_999 }),
+    root("OUT_OF_RANGE etcdserver: mvcc: required revision is a future revision"),
+  ),
   row(call("KV.RangeStream", keys("a")), uAndRoot()),
   row(call("KV.RangeStream", keys("z")), root()),
 

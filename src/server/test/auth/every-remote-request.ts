@@ -22,7 +22,9 @@ import { call, type RequestOf } from "./ways.ts";
 
 type Request = RequestOf<"Remote.Calls">;
 type Fields = (typeof PROTO_MESSAGES)["d_engine.remote.Request"];
-type RequestKind = { [Name in keyof Fields]: Fields[Name] extends readonly [number, string, "call"] ? Name : never }[keyof Fields];
+type RequestKind = {
+  [Name in keyof Fields]: Fields[Name] extends readonly [number, string, "call"] ? Name : never;
+}[keyof Fields];
 type Case = readonly [needs: Expectation["needs"], request: Request, more?: Omit<Expectation, "needs">];
 type Cases<Name extends string> = Readonly<Record<Name, readonly [Case, ...Case[]]>>;
 
@@ -38,10 +40,19 @@ const onlyMembers = { served: /^INVALID_ARGUMENT .*only members/ };
 const noMember = { served: /^(REFUSED|NOT_FOUND)/ };
 
 const txnOf = (txn: Partial<TxnCommand>): Uint8Array => packTxn({ compare: [], success: [], failure: [], ...txn }, 1_000).slice();
-const packedKeys = (...keys: string[]): Uint8Array => Buffer.concat(keys.map((one) => Uint8Array.of(one.length, 0, 0, 0, ...bytes(one))));
+const packedKeys = (...keys: string[]): Uint8Array =>
+  Buffer.concat(keys.map((one) => Uint8Array.of(one.length, 0, 0, 0, ...bytes(one))));
 
 function rangeOf(interval: typeof PREFIX | typeof EVERYTHING): TxnCommandOp {
-  const request = { interval, limit: 0, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false, revision: undefined } as const;
+  const request = {
+    interval,
+    limit: 0,
+    order: "ascending",
+    sortBy: "key",
+    keysOnly: false,
+    countOnly: false,
+    revision: undefined,
+  } as const;
   return { kind: "range", request };
 }
 
@@ -80,7 +91,9 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
     ["write", write((batch) => batch.txn(txnOf({ failure: [{ kind: "delete", where: key, prevKv: false }] })))],
   ],
   OP_COMPACT: [["root", write((batch) => batch.compact(2))]],
-  OP_LEASE_GRANT: [["any user", write((batch) => batch.grantLease(idOf(9), 600_000)), { undo: ({ engine }) => engine.leases.revoke(idOf(9)) }]],
+  OP_LEASE_GRANT: [
+    ["any user", write((batch) => batch.grantLease(idOf(9), 600_000)), { undo: ({ engine }) => engine.leases.revoke(idOf(9)) }],
+  ],
   OP_LEASE_RENEW: [
     ["write", write((batch) => batch.renewLeases([HELD]))],
     ["any user", write((batch) => batch.renewLeases([EMPTY]))],
@@ -96,7 +109,9 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
       }),
     ],
   ],
-  OP_SESSION_CLOSE: [["any user", write((batch) => batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE })), { served: "sessionGone" }]],
+  OP_SESSION_CLOSE: [
+    ["any user", write((batch) => batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE })), { served: "sessionGone" }],
+  ],
   OP_ACCOUNTS: [
     [
       "root",
@@ -152,10 +167,11 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
 
 /** Returns the outcome that an answer tells, or undefined if more must come. */
 function outcomeOf(answer: RemoteAnswer): string | undefined {
-  if (answer.kind === "failed") return answer.error.code === "PERMISSION_DENIED" ? DENIED : `${answer.error.code} ${answer.error.message}`;
+  if (answer.kind === "failed")
+    return answer.error.code === "PERMISSION_DENIED" ? DENIED : `${answer.error.code} ${answer.error.message}`;
   if (answer.kind === "watched" && answer.count === 0) return undefined;
   if (answer.kind !== "written") return OK;
-  for (const results = new ResultReader(answer.results); results.next(); )
+  for (const results = new ResultReader(answer.results); results.next();)
     if (results.refusal !== undefined) return results.refusal.code.endsWith("Denied") ? DENIED : results.refusal.code;
   return OK;
 }
@@ -163,7 +179,10 @@ function outcomeOf(answer: RemoteAnswer): string | undefined {
 async function send(server: PlantedServer, request: Request, token: string | undefined): Promise<Reply> {
   const hasNoAnswer = request.credit !== undefined || request.progress !== undefined || request.cancel !== undefined;
   const first = hasNoAnswer ? { ping: true } : request;
-  const stream = await server.ways.grpc(call("Remote.Calls", { id: 1, timeout_ms: 30_000, ...first }), token === undefined ? [] : ["token", token]);
+  const stream = await server.ways.grpc(
+    call("Remote.Calls", { id: 1, timeout_ms: 30_000, ...first }),
+    token === undefined ? [] : ["token", token],
+  );
   if (hasNoAnswer && stream.error === undefined) for (const one of [request, first]) stream.send({ id: 1, ...one });
   const outcomes = (): readonly string[] => stream.messages.flatMap((message) => outcomeOf(unpackAnswer(message)) ?? []);
   await until(() => stream.error !== undefined || outcomes().length >= (hasNoAnswer ? 2 : 1));

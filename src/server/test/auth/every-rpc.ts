@@ -9,7 +9,11 @@ import { CANDIDATE, EMPTY, HELD, KEY, replant, type Expectation, type PlantedSer
 import { failed } from "./outcomes.ts";
 import { call, type Call, type RequestOf, type RpcName } from "./ways.ts";
 
-type Case<Name extends RpcName> = readonly [needs: Expectation["needs"], request: RequestOf<Name>, more?: Omit<Expectation, "needs">];
+type Case<Name extends RpcName> = readonly [
+  needs: Expectation["needs"],
+  request: RequestOf<Name>,
+  more?: Omit<Expectation, "needs">,
+];
 /** The protocol of connect() has a table of its own, in every-remote-request.ts. */
 type Cases = { readonly [Name in Exclude<RpcName, "Remote.Calls">]: readonly [Case<Name>, ...Case<Name>[]] };
 
@@ -123,13 +127,19 @@ export const RPC_CASES: Cases = {
   "Auth.UserGet": [["to be the reader", { name: "reader" }]],
   "Auth.UserList": [["root", {}, reveals]],
   "Auth.UserDelete": [["root", { name: "spare" }, undoneBy(call("Auth.UserAdd", { name: "spare", password: "p" }), GRANT_SPARE)]],
-  "Auth.UserChangePassword": [["root", { name: "reader", password: passwordOf("reader") }, { undo: (server) => server.logIn("reader") }]],
-  "Auth.UserGrantRole": [["root", { user: "plain", role: "root" }, undoneBy(call("Auth.UserRevokeRole", { name: "plain", role: "root" }))]],
+  "Auth.UserChangePassword": [
+    ["root", { name: "reader", password: passwordOf("reader") }, { undo: (server) => server.logIn("reader") }],
+  ],
+  "Auth.UserGrantRole": [
+    ["root", { user: "plain", role: "root" }, undoneBy(call("Auth.UserRevokeRole", { name: "plain", role: "root" }))],
+  ],
   "Auth.UserRevokeRole": [["root", { name: "spare", role: "spare" }, undoneBy(GRANT_SPARE)]],
   "Auth.RoleAdd": [["root", { name: "new" }, undoneBy(call("Auth.RoleDelete", { role: "new" }))]],
   "Auth.RoleGet": [["to be the reader", { role: "reader" }]],
   "Auth.RoleList": [["root", {}, reveals]],
-  "Auth.RoleDelete": [["root", { role: "spare" }, undoneBy(call("Auth.RoleAdd", { name: "spare" }), grant("spare", [READ, "spare"]), GRANT_SPARE)]],
+  "Auth.RoleDelete": [
+    ["root", { role: "spare" }, undoneBy(call("Auth.RoleAdd", { name: "spare" }), grant("spare", [READ, "spare"]), GRANT_SPARE)],
+  ],
   "Auth.RoleGrantPermission": [["root", { name: "other", perm: keys("o/more") }]],
   "Auth.RoleRevokePermission": [["root", { role: "spare", ...keys("spare") }, undoneBy(grant("spare", [READ, "spare"]))]],
 

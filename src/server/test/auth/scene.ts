@@ -40,7 +40,9 @@ export class Scene extends ServerAccounts {
   /** Makes a call as a user, and checks its outcome. */
   async expect(user: string, asked: Call, expected: string): Promise<void> {
     const answer = await this.ask(user, asked);
-    const request = JSON.stringify(asked.request, (_, value) => (value instanceof Uint8Array ? String(Buffer.from(value)) : value));
+    const request = JSON.stringify(asked.request, (_, value) =>
+      value instanceof Uint8Array ? String(Buffer.from(value)) : value,
+    );
     this.check(`${user}: ${asked.name} ${request}`, answer.outcome, expected);
     answer.close();
   }
@@ -55,7 +57,11 @@ export interface SceneOptions {
 }
 
 /** Adds the two tests of a scene. */
-export function scene(name: string, run: (start: StartScene, context: TestContext) => Promise<void>, options: SceneOptions = {}): void {
+export function scene(
+  name: string,
+  run: (start: StartScene, context: TestContext) => Promise<void>,
+  options: SceneOptions = {},
+): void {
   for (const isOurs of [true, false]) {
     const skip = options.skip || (!isOurs && skipWithout("3.7"));
     void test(`${name} (${isOurs ? "this server" : "etcd 3.7"})`, { skip, timeout: 120_000 }, async (context) => {

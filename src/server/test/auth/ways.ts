@@ -17,7 +17,9 @@ import { methodOf, type Ending } from "../wire.ts";
 
 type Table = typeof SERVICES;
 type LastPart<Name> = Name extends `${string}.${infer Rest}` ? LastPart<Rest> : Name & string;
-type Rpcs = { [S in ServiceName]: { [M in keyof Table[S] & string]: [`${LastPart<S>}.${M}`, Table[S][M]] }[keyof Table[S] & string] };
+type Rpcs = {
+  [S in ServiceName]: { [M in keyof Table[S] & string]: [`${LastPart<S>}.${M}`, Table[S][M]] }[keyof Table[S] & string];
+};
 type MessageOf<Name, Place extends 1 | 2> = Extract<Rpcs[ServiceName], [Name, unknown]>[1][Place] & MessageName;
 
 /** An RPC without its package, for example "KV.Range". */
@@ -147,7 +149,11 @@ export class Ways {
     const answer = this.#answerTo(asked);
     const closed = new AbortController();
     // On the wire, every kind of call is a stream in both directions.
-    const method = { ...methodOf(asked.service, asked.method), path: asked.path, kind: "bidi" } as Method<unknown, unknown, "bidi">;
+    const method = { ...methodOf(asked.service, asked.method), path: asked.path, kind: "bidi" } as Method<
+      unknown,
+      unknown,
+      "bidi"
+    >;
     const stream = this.#rpc.stream(method, { headers, timeoutMs, signal: closed.signal });
     stream.send(asked.request);
     if (asked.kind !== "bidi") stream.end();
