@@ -2,10 +2,10 @@
  * Measures many first logins at once, as after a failover, and the writes of another client
  * meanwhile. A real etcd gets the same, if NEWEST_ETCD names one.
  */
+import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Servers } from "#servers";
 import { WireClient } from "#wire";
-import { bcrypt } from "hash-wasm";
 import type { Setting } from "./interruptions.ts";
 import { round, summarize } from "./report.ts";
 
@@ -63,10 +63,11 @@ async function storms(program: string, directoryPrefix: string, size: Size): Pro
     const { addresses } = await Servers.start(context, program, 1, { directoryPrefix, flags });
     const [writer, ...clients] = Array.from({ length: CONNECTIONS + 1 }, () => new WireClient(context, addresses[0]!));
     const users = Array.from({ length: size.logins }, (_, i) => `user-${i}`);
-    // All users have one hash, which saves minutes here. Neither server gains from it at a login.
-    const hash = await bcrypt({ password: PASSWORD, salt: Buffer.alloc(16), costFactor: size.cost });
-    const hashedPassword = Buffer.from(hash).toString("base64");
-    for (const name of ["root", "shared", ...users]) await writer!.call(AUTH, "UserAdd", { name, hashedPassword });
+    const missing = ["root", "shared", ...users].values();
+    const addUsers = async (): Promise<void> => {
+      for (const name of missing) await writer!.call(AUTH, "UserAdd", { name, password: PASSWORD });
+    };
+    await Promise.all(Array.from({ length: availableParallelism() }, addUsers));
     await writer!.call(AUTH, "UserGrantRole", { user: "root", role: "root" });
     await writer!.call(AUTH, "AuthEnable", {});
     const { token } = await writer!.call(AUTH, "Authenticate", { name: "root", password: PASSWORD });

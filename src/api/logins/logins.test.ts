@@ -1,14 +1,18 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { readdirSync, readFileSync, statSync } from "node:fs";
 import { request, type IncomingMessage } from "node:http";
+import path from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { hashPassword } from "../../client/auth/passwords.ts";
 import { serve } from "../../server/index.ts";
-import { WireClient } from "../../server/test/wire.ts";
+import { Servers } from "../../server/test/servers.ts";
+import { bytes, WireClient } from "../../server/test/wire.ts";
 import { MEMBER_TLS } from "../../transport/test/certificates.ts";
 import type { AuthOptions } from "./login-options.ts";
 import {
+  addAccounts,
   AUTH,
   BAD_TOKEN,
   DENIED,
@@ -152,4 +156,23 @@ describe("as time passes", { concurrency: true }, () => {
     }
     assert.notEqual(await Promise.race([right, sleep(300, "waits")]), "ok");
   });
+});
+
+test("a token of one member holds at once at every front end of the others, and a cut-off member still ignores junk", async (t) => {
+  const flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500", "--bcrypt-cost", "4", "--front-ends", "2"];
+  const servers = await Servers.start(t, "ours", 3, { flags });
+  // The system spreads the connections of a member over its front ends.
+  const clients = servers.addresses.flatMap((address) => [0, 1, 2].map(() => new WireClient(t, address)));
+  await addAccounts(clients[0]!);
+  for (const client of [clients[0]!, clients[4]!]) {
+    const token = await logIn(client, "ann");
+    assert.deepEqual(new Set(await Promise.all(clients.map((other) => readWith(other, token)))), new Set(["ok"]));
+    for (const name of readdirSync(servers.directories[0]!, { recursive: true, encoding: "utf8" })) {
+      const file = path.join(servers.directories[0]!, name);
+      assert.ok(!statSync(file).isFile() || !readFileSync(file).includes(token.slice(0, 16)), `${name} has no token`);
+    }
+  }
+  await clients[0]!.call(AUTH, "AuthDisable", {}, { headers: ["token", await logIn(clients[0]!, "root")] });
+  await Promise.all([1, 2].map((member) => servers.stop(member, "SIGKILL")));
+  await clients[0]!.call("etcdserverpb.KV", "Range", { key: bytes("a"), serializable: true }, { headers: ["token", "junk"] });
 });
