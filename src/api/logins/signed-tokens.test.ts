@@ -176,3 +176,22 @@ test("keys that do not fit, or are too weak, are refused at the start", () => {
   for (const [signedTokens, message] of refused)
     assert.throws(() => resolveLoginOptions({ signedTokens } as never), { code: "INVALID_ARGUMENT", message });
 });
+
+test("the program takes etcd's setting for signed tokens, and a token outlives a restart", async (t) => {
+  const flags = () => [
+    "--bcrypt-cost",
+    "4",
+    "--front-ends",
+    "2",
+    "--auth-token",
+    `jwt,sign-method=EdDSA,priv-key=${KINDS[3].privateKey}`,
+  ];
+  const servers = await Servers.start(t, "ours", 1, { flags });
+  const client = new WireClient(t, servers.addresses[0]!);
+  await addAccounts(client);
+  const token = await logIn(client, "ann");
+  await servers.stop(0, "SIGKILL");
+  await servers.start(0);
+  const reads = Array.from({ length: 8 }, () => readWith(new WireClient(t, servers.addresses[0]!), token));
+  assert.deepEqual(new Set(await Promise.all(reads)), new Set(["ok"]));
+});
