@@ -93,7 +93,9 @@ async function storms(program: string, directoryPrefix: string, size: Size): Pro
   }
 }
 
-/** Writes one value after another until `time` has passed. Resolves with their p99 in milliseconds. */
+/**
+ * Writes one value after another until `time` has passed. Resolves with their p99 in milliseconds.
+ */
 async function p99During(time: Promise<unknown>, write: () => Promise<unknown>): Promise<number> {
   let isOver = false;
   void time.then(() => (isOver = true));

@@ -37,7 +37,10 @@ export class IssuerKeys {
     this.#warn = warn;
   }
 
-  /** Resolves with the keys, or with undefined if there are none because the issuer does not answer. */
+  /**
+   * Resolves with the keys, or with undefined if there are none because the issuer does not
+   * answer.
+   */
   async current(): Promise<JWTVerifyGetKey | undefined> {
     return this.#clock.now() - this.#readAt < ISSUER_KEYS_FRESH_MS ? this.#keys : this.newest();
   }

@@ -18,7 +18,10 @@ const PAIRS = {
   two: generateKeyPairSync("ec", { namedCurve: "P-256" }),
 };
 
-/** Starts an issuer with https. The test may change which keys it publishes, or how it answers for them. */
+/**
+ * Starts an issuer with https. The test may change which keys it publishes, or how it answers for
+ * them.
+ */
 async function startIssuer(t: TestContext) {
   const state = { published: ["one"] as (keyof typeof PAIRS)[], fetches: 0, answer: undefined as RequestListener | undefined };
   const server = createServer({ cert: CERTIFICATE, key: KEY }, (request, response) => {

@@ -41,7 +41,10 @@ export class IssuerTokens {
     }
   }
 
-  /** Rejects with UNAUTHENTICATED if the token is bad, and with UNAVAILABLE if the issuer's keys are not known. */
+  /**
+   * Rejects with UNAUTHENTICATED if the token is bad, and with UNAVAILABLE if the issuer's keys
+   * are not known.
+   */
   async verify(token: string, asker: Asker): Promise<KnownToken> {
     const tried = await this.#keys.current();
     if (tried === undefined) throw new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: the issuer of the token does not answer");
@@ -92,7 +95,10 @@ export class IssuerTokens {
   }
 }
 
-/** Some names of claims are URLs, which have dots. So a dot leads into an object only if no claim has the whole name. */
+/**
+ * Some names of claims are URLs, which have dots. So a dot leads into an object only if no claim
+ * has the whole name.
+ */
 function claimOf(claims: JWTPayload, name: string): unknown {
   let found: unknown = claims;
   for (const step of Object.hasOwn(claims, name) ? [name] : name.split("."))

@@ -8,7 +8,10 @@ import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./tok
 
 /** An outside issuer of tokens, which speaks OpenID Connect. */
 export interface OidcOptions {
-  /** The URL of the issuer, exactly as its tokens name it. It needs https, unless it is on this machine. */
+  /**
+   * The URL of the issuer, exactly as its tokens name it. It needs https, unless it is on this
+   * machine.
+   */
   readonly issuer: string;
   /** A token must name this audience. It is usually the id of a client at the issuer. */
   readonly audience: string;

@@ -26,7 +26,10 @@ import {
 
 const TOO_MANY = "8 etcdserver: too many requests";
 
-/** Returns the processor time of the whole process, in milliseconds. Other processes do not change it. */
+/**
+ * Returns the processor time of the whole process, in milliseconds. Other processes do not change
+ * it.
+ */
 async function processorMs(work: () => Promise<unknown>): Promise<number> {
   const before = process.cpuUsage();
   await work();

@@ -1,7 +1,7 @@
 /**
- * Finds out who makes a call, by its token or its certificate, and gives tokens for passwords. Each
- * front end has one. What the caller may do is decided elsewhere, and so is whether a new password
- * has ended a token.
+ * Finds out who makes a call, by its token or its certificate, and gives tokens for passwords.
+ * Each front end has one. What the caller may do is decided elsewhere, and so is whether a new
+ * password has ended a token.
  */
 import { tooMany } from "../../client/auth/fair-turns.ts";
 import type { Gate } from "../../client/auth/gate.ts";
@@ -67,7 +67,10 @@ export class Logins {
   /** The verified tokens, by the whole text of their header. */
   readonly #known = new BoundedMap<{ readonly token: KnownToken; readonly login: Login }>(KNOWN_BYTES_MAX);
   readonly #verifying = new SharedWork<KnownToken>();
-  /** The tokens that need no further question while auth is off, each with the time until which that holds. */
+  /**
+   * The tokens that need no further question while auth is off, each with the time until which
+   * that holds.
+   */
   readonly #ignored = new BoundedMap<number>(IGNORED_BYTES_MAX);
   readonly #ofCertificates = new WeakMap<PeerCertificate, Login>();
   readonly #waitingOf = new Map<string, number>();
@@ -124,7 +127,10 @@ export class Logins {
     });
   }
 
-  /** Hashes a password that a client sets, at this server's cost. Rejects as `PasswordThreads.hash` does. */
+  /**
+   * Hashes a password that a client sets, at this server's cost. Rejects as `PasswordThreads.hash`
+   * does.
+   */
   hash(password: string): Promise<string> {
     return this.#threads.hash(password, this.#options.bcryptCost);
   }
@@ -201,7 +207,10 @@ export class Logins {
     return login;
   }
 
-  /** Runs work for a call whose caller is not known yet, or rejects with OVERLOADED. The signal comes if the call is cancelled. */
+  /**
+   * Runs work for a call whose caller is not known yet, or rejects with OVERLOADED. The signal
+   * comes if the call is cancelled.
+   */
   async #counted<T>(call: CallContext, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const { address } = call.peer;
     const ofAddress = this.#waitingOf.get(address) ?? 0;

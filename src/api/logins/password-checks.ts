@@ -2,9 +2,10 @@
  * Decides whether a password is that of a user, with as little bcrypt as possible, and without
  * telling a stranger anything but yes or no.
  *
- * A right password is remembered as a keyed hash, so that the next login needs no bcrypt. A guesser
- * could abuse that: he sends a guess, takes a millisecond of silence for "no", and cancels the call.
- * So each guess is counted before anything is looked up, and only a right one is taken back.
+ * A right password is remembered as a keyed hash, so that the next login needs no bcrypt. A
+ * guesser could abuse that: he sends a guess, takes a millisecond of silence for "no", and cancels
+ * the call. So each guess is counted before anything is looked up, and only a right one is taken
+ * back.
  */
 import { createHmac, randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -14,7 +15,10 @@ import type { Clock } from "../../host/clock.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SharedWork } from "./shared-work.ts";
 
-/** One address may guess this often at one user's password without waiting, and then once in each pause. */
+/**
+ * One address may guess this often at one user's password without waiting, and then once in each
+ * pause.
+ */
 const FREE_GUESSES = 5;
 const GUESS_PAUSE_MS = 1_000;
 /** A guess that would have to wait longer is refused. */
@@ -36,9 +40,15 @@ export class PasswordChecks {
   /** Stands in for a hash that is not there, so that the answer takes the same time. */
   readonly #decoy: string;
   readonly #key = randomBytes(32);
-  /** The keyed hash of the right password of each user. It covers the bcrypt hash, so a new password ends it. */
+  /**
+   * The keyed hash of the right password of each user. It covers the bcrypt hash, so a new
+   * password ends it.
+   */
   readonly #remembered = new BoundedMap<string>(TABLE_BYTES_MAX);
-  /** For each pair of user and address, the time by which its guesses are paid for, one in each pause. */
+  /**
+   * For each pair of user and address, the time by which its guesses are paid for, one in each
+   * pause.
+   */
   readonly #paidAt = new BoundedMap<number>(TABLE_BYTES_MAX);
   /** Equal guesses of one address count once. Equal guesses of all addresses share one bcrypt. */
   readonly #guesses = new SharedWork<boolean>();

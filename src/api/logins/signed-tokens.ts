@@ -1,6 +1,6 @@
 /**
- * Signed tokens (JWT) with etcd's claims: `username`, `revision` and `exp`. Each member checks them
- * alone, and they outlive restarts.
+ * Signed tokens (JWT) with etcd's claims: `username`, `revision` and `exp`. Each member checks
+ * them alone, and they outlive restarts.
  */
 import type { JWTPayload } from "jose";
 import type { Asker } from "../../client/auth/fair-turns.ts";

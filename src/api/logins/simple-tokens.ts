@@ -15,11 +15,17 @@ import { badToken, type KnownToken, type OwnTokens } from "./tokens.ts";
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LETTER_COUNT = 16;
 const FORM = /^[a-zA-Z]{16}\.\d{1,20}$/;
-/** Etcd looks for idle tokens once a second. So its tokens outlive their time by a part of a second. */
+/**
+ * Etcd looks for idle tokens once a second. So its tokens outlive their time by a part of a
+ * second.
+ */
 const GRACE_MS = 750;
 /** A token in use is announced again after this part of its life. */
 const ANNOUNCED_SHARE = 0.25;
-/** Beyond these numbers, the token that was announced longest ago is forgotten. Its client logs in again. */
+/**
+ * Beyond these numbers, the token that was announced longest ago is forgotten. Its client logs in
+ * again.
+ */
 const TOKENS_MAX = 100_000;
 const USER_TOKENS_MAX = 10_000;
 

@@ -31,13 +31,21 @@ export type TokenAlgorithm = keyof typeof KEY_KINDS;
 /** The names of the algorithms, as tokens and etcd's `sign-method` write them. */
 export const TOKEN_ALGORITHMS = Object.keys(KEY_KINDS) as readonly TokenAlgorithm[];
 
-/** How tokens are signed. A key is a path, PEM text, or bytes. Files are read again every 5 seconds. */
+/**
+ * How tokens are signed. A key is a path, PEM text, or bytes. Files are read again every 5
+ * seconds.
+ */
 export interface SignedTokenOptions {
   /** Tokens with any other algorithm are refused. */
   readonly algorithm: TokenAlgorithm;
-  /** The key that signs. For HMAC it is the secret, of 32 bytes or more. Without it, nobody can log in here. */
+  /**
+   * The key that signs. For HMAC it is the secret, of 32 bytes or more. Without it, nobody can log
+   * in here.
+   */
   readonly privateKey?: string | Uint8Array | undefined;
-  /** Up to 8 public keys or certificates whose tokens are accepted. Default: that of `privateKey`. */
+  /**
+   * Up to 8 public keys or certificates whose tokens are accepted. Default: that of `privateKey`.
+   */
   readonly publicKey?: string | Uint8Array | undefined;
 }
 

@@ -1,4 +1,6 @@
-/** Turns settings into the option `auth` of serve(): tokens, passwords, and users by certificate. */
+/**
+ * Turns settings into the option `auth` of serve(): tokens, passwords, and users by certificate.
+ */
 import { TOKEN_TTLS, type AuthOptions, type OidcOptions } from "../../api/logins/login-options.ts";
 import type { SignedTokenOptions } from "../../api/logins/token-keys.ts";
 import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";

@@ -39,7 +39,9 @@ async function perform(order: PasswordOrder): Promise<string | boolean> {
   return bcrypt({ password, salt: randomBytes(SALT_BYTES), costFactor: order.cost, outputType: "encoded" });
 }
 
-/** Only on Linux has each thread its own priority. Elsewhere the call would slow the whole process. */
+/**
+ * Only on Linux has each thread its own priority. Elsewhere the call would slow the whole process.
+ */
 function lowerPriority(): void {
   if (process.platform !== "linux") return;
   try {

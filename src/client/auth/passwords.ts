@@ -130,10 +130,10 @@ class PasswordThread {
   }
 
   /** Ends the thread, and rejects its work with the error. Further calls change nothing. */
-  end(error: EngineError): void {
+  end(reason: EngineError): void {
     clearTimeout(this.#timer);
     this.#onEnd();
-    this.#work?.reject(error);
+    this.#work?.reject(reason);
     this.#work = undefined;
     this.#worker.terminate().catch(() => {}); // Nobody waits for the thread any more.
   }
@@ -159,7 +159,10 @@ function closedPool(): EngineError {
 
 let applicationThreads: PasswordThreads | undefined;
 
-/** Hashes a password for the application, in threads that all its clients share. See `PasswordThreads.hash`. */
+/**
+ * Hashes a password for the application, in threads that all its clients share. See
+ * `PasswordThreads.hash`.
+ */
 export function hashPassword(password: string, cost?: number): Promise<string> {
   return (applicationThreads ??= new PasswordThreads()).hash(password, cost);
 }

@@ -10,7 +10,10 @@ export const DENIED = "7 etcdserver: permission denied";
 export const NO_USER = "3 etcdserver: user name is empty";
 export const WRONG = "3 etcdserver: authentication failed, invalid user ID or password";
 
-/** Adds root, and ann, whose role "readers" may read the key "a". Each password is the user's name. Enables auth. */
+/**
+ * Adds root, and ann, whose role "readers" may read the key "a". Each password is the user's name.
+ * Enables auth.
+ */
 export async function addAccounts(client: WireClient): Promise<void> {
   for (const name of ["root", "ann"]) await client.call(AUTH, "UserAdd", { name, password: name });
   await client.call(AUTH, "RoleAdd", { name: "readers" });
