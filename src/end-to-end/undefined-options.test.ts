@@ -38,7 +38,14 @@ import {
 import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
 import { RaftNode, type RaftNodeOptions } from "d-engine/raft";
-import { serve, type AuthOptions, type ServeOptions, type ServerTlsOptions } from "d-engine/server";
+import {
+  serve,
+  type AuthOptions,
+  type OidcOptions,
+  type SignedTokenOptions,
+  type ServeOptions,
+  type ServerTlsOptions,
+} from "d-engine/server";
 import {
   openDiskStorage,
   openSegmentRecordStore,
@@ -227,6 +234,19 @@ test("a server ignores undefined options", async () => {
   };
   const server = await serve(engine, { ...options, listen: "127.0.0.1:0", auth, http });
   await server.close({ timeoutMs: undefined });
+  await engine.close();
+});
+
+test("logins ignore undefined options", async () => {
+  const keys: Undefined<SignedTokenOptions> = { privateKey: undefined, publicKey: undefined };
+  const claims: Undefined<OidcOptions> = { userClaim: undefined, rolesClaim: undefined, allowRoot: undefined, ca: undefined };
+  const auth: AuthOptions = {
+    signedTokens: { ...keys, algorithm: "HS256", privateKey: new Uint8Array(32) },
+    oidc: { ...claims, issuer: "https://issuer.test", audience: "store" },
+  };
+  const engine = await Engine.open({ dataDir: "memory:" });
+  const server = await serve(engine, { listen: "127.0.0.1:0", auth });
+  await server.close();
   await engine.close();
 });
 
