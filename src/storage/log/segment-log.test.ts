@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import type { Entry } from "../../core/raft/entry.ts";
 import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "../test/fixture.ts";
 
@@ -106,6 +107,40 @@ test("many restarts keep only one copy of the log", async () => {
     ({ storage } = await openSim(fileSystem, { background: false, seed: restart }));
     assert.equal(storage.lastIndex, restart + 1);
     assert.equal(fileSystem.paths().filter((path) => path.endsWith(".log")).length, 1);
+  }
+});
+
+test("of a long segment only the last group is copied, and a power loss at any step of that loses nothing", async () => {
+  const options = { background: false, segmentBytes: 4 << 20 };
+  const written = newSim();
+  const { storage } = await openSim(written, options);
+  await storage.found(meta());
+  const entries = [entry(1, 1, 1 << 20), entry(2, 1), entry(3, 2)];
+  for (const one of entries) await storage.append({ vote: { term: one.term, votedFor: "x" }, entries: [one] });
+  written.endProcess();
+  for (let step = 0, isOpen = false; !isOpen; step++) {
+    const fileSystem = written.clone();
+    fileSystem.crashAfterOperations(step);
+    isOpen = await openSim(fileSystem, options).then(
+      () => true,
+      (error: unknown) => (error instanceof SimulatedCrash ? false : Promise.reject(error as Error)),
+    );
+    fileSystem.crash();
+    fileSystem.clearFaults();
+    const { storage: reopened } = await openSim(fileSystem, options);
+    assert.deepEqual(reopened.recovered.log!.vote, { term: 2, votedFor: "x" });
+    assert.deepEqual(plain(await readAll(reopened)), plain(entries));
+    // The new entry replaces one that lies in the segment that has stayed.
+    await reopened.append({ vote: { term: 3, votedFor: "y" }, entries: [entry(2, 3)] });
+    assert.deepEqual(
+      plain(await readAll((await openSim(fileSystem.durableCopy(), options)).storage)),
+      plain([entries[0]!, entry(2, 3)]),
+    );
+    const logs = fileSystem.paths().filter((path) => path.endsWith(".log"));
+    assert.deepEqual(
+      logs.toSorted().map((path) => fileSystem.contents(path).length > 1 << 20),
+      [true, false],
+    );
   }
 });
 

@@ -17,8 +17,9 @@
  *   2. A starts again, and reads group 7 from the page cache. It acknowledges the entries in it.
  *   3. The power is lost. Group 7 was never on the disk, so the acknowledged entries are lost.
  *
- * If a full disk has no space for the whole copy, only the last group is copied. The groups before
- * it are on the disk, because the last one was written only after their syncs.
+ * If the segment is long, or if a full disk has no space for the whole copy, only the last group is
+ * copied. The groups before it are on the disk, because the last one was written only after their
+ * syncs.
  */
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { type Entry, decodeEntry, entryFeatureLevel } from "../../core/raft/entry.ts";
@@ -40,6 +41,12 @@ import {
   type Segment,
 } from "./segment.ts";
 import { corrupt, isNoSpace, newerFeatureLevel } from "../storage-failure.ts";
+
+/**
+ * A last segment is copied as a whole up to this length, so that frequent starts do not leave many
+ * small files. Of a longer one, only the last group is copied.
+ */
+const WHOLE_COPY_BYTES_MAX = 1 << 20;
 
 export interface LogRecovery {
   /** It is undefined if there is no log yet. */
@@ -286,9 +293,10 @@ interface CopiedGroups {
 }
 
 /**
- * Copies the last segment to a new one. If the disk has no space for another segment, the copy is
- * written to the spare. If the spare is too small for the whole segment, only the last group is
- * copied. If the spare is too small even for that, or missing, all space that the log had reserved
+ * Copies the last segment to a new one, or only its last group if it is long. If the disk has no
+ * space for another segment, the copy is written to the spare. If the spare is too small for the
+ * whole segment, only the last group is copied.
+ * If the spare is too small even for that, or missing, all space that the log had reserved
  * is freed first.
  */
 function renewEnd(
@@ -313,19 +321,31 @@ function renewEnd(
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
+  const wanted = old.usedBytes > WHOLE_COPY_BYTES_MAX ? least : all;
   try {
-    return { ...create(all), spareBytes, full: false };
+    if (wanted !== all) syncSegment(options, old);
+    return { ...create(wanted), spareBytes, full: false };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
   try {
-    if (spareBytes > 0) return { ...create(old.usedBytes <= spareBytes ? all : least, spare), spareBytes: 0, full: true };
+    if (spareBytes > 0) return { ...create(old.usedBytes <= spareBytes ? wanted : least, spare), spareBytes: 0, full: true };
   } catch (error) {
     if (!isNoSpace(error)) throw error;
   }
   fileSystem.remove(spare);
   cutTail(fileSystem, old);
   return { ...create(least), spareBytes: 0, full: true };
+}
+
+/** Syncs a segment that stays. The run before may have written it with `unsafeNoFsync`. */
+function syncSegment({ fileSystem }: SegmentLogOptions, segment: Segment): void {
+  const file = fileSystem.open(segment.path, "write");
+  try {
+    file.dataSync();
+  } finally {
+    file.close();
+  }
 }
 
 /**
