@@ -56,7 +56,7 @@ export function comparisons(setting: Setting, checkouts: readonly string[]): Rea
 }
 
 /** Copies the benchmark's programs to a folder in which "d-engine" means the checkout. */
-function homeFor(checkout: string, directoryPrefix: string): string {
+export function homeFor(checkout: string, directoryPrefix: string): string {
   const home = mkdtempSync(directoryPrefix);
   cpSync(new URL(".", import.meta.url), home, { recursive: true });
   mkdirSync(path.join(home, "node_modules"));

@@ -18,7 +18,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
   bench [ARGUMENTS]     the benchmark: --quick, --json FILE, ...
   bench:rpc [N] [S]     the benchmark of the gRPC layer beside grpc-js and node:http2: N rounds of S seconds
-  bench:etcd [ARGUMENTS] the server beside a real etcd: --quick, --json FILE
+  bench:etcd [ARGUMENTS] the server beside a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
   trials [ARGUMENTS]    power cuts and paused leaders: --writes N, --pauses N
   nodes [VERSION...]    the tests on other versions of Node.js (default 22 24 26)
 `;

@@ -20,6 +20,11 @@ const unary = (path: string): Method<Uint8Array, Uint8Array, "unary"> => ({
 
 export const PUT: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.KV/Put");
 export const RANGE: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.KV/Range");
+export const TXN: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.KV/Txn");
+export const RANGE_STREAM: Method<Uint8Array, Uint8Array, "serverStream"> = {
+  ...unary("/etcdserverpb.KV/RangeStream"),
+  kind: "serverStream",
+};
 export const STATUS: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.Maintenance/Status");
 
 /** Each response is decoded to the number of its events. */
@@ -32,7 +37,9 @@ export const WATCH: Method<Uint8Array, number, "bidi"> = {
   decodeResponse: countEvents,
 };
 
-const text = (value: string): Uint8Array => new TextEncoder().encode(value);
+export const VALUE: Uint8Array = new Uint8Array(256).fill(120);
+
+export const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
 export function putRequest(key: string, value: Uint8Array): Uint8Array {
   return encodeProto("etcdserverpb.PutRequest", { key: text(key), value });

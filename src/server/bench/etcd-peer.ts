@@ -1,63 +1,98 @@
 /**
- * Starts a real etcd, or this engine's server, with the same flags. There are one or three members.
- * Each is a process with its data on the disk, and the system chooses its ports.
+ * Starts a real etcd, or a build of this engine's server, with the same flags. There are one or
+ * three members. Each is a process with its data on the disk, and the system chooses its ports.
+ * Processor time and memory are read from Linux's /proc.
  */
 import { spawnSync } from "node:child_process";
-import { mkdirSync, readFileSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { RpcClient } from "../../rpc/index.ts";
 import { Servers } from "../test/servers.ts";
 import { isOfLeader, STATUS } from "./etcd-messages.ts";
 
-export type Product = "etcd" | "d-engine";
+/** One of the servers that are compared. */
+export interface Side {
+  readonly name: "etcd" | "before" | "this";
+  /** The program of an etcd, or the main.js of a build. */
+  readonly program: string;
+}
 
-export function isInstalled(): boolean {
-  return (
-    spawnSync("etcd", ["--version"], { stdio: "ignore" }).status === 0 &&
-    spawnSync("h2load", ["--version"], { stdio: "ignore" }).status === 0
-  );
+/** Returns the side of the built checkout in this directory. */
+export function sideOfBuild(name: Side["name"], checkout: string): Side {
+  return { name, program: path.resolve(checkout, "dist/cli/main.js") };
+}
+
+export const canRun = (program: string, argument = "--version"): boolean =>
+  spawnSync(program, [argument], { stdio: "ignore" }).status === 0;
+
+/**
+ * Returns the etcd that NEWEST_ETCD names. Without that variable, Go builds etcd 3.7 into
+ * `directory`. Without Go, the system's etcd stands in. Returns undefined if there is none.
+ */
+export function findEtcd(directory: string): Side | undefined {
+  const named = process.env["NEWEST_ETCD"];
+  if (named !== undefined) return { name: "etcd", program: named };
+  const built = path.join(directory, "etcd-peer");
+  if (canRun("go", "version")) {
+    process.stderr.write("building etcd with Go; the first time, that takes some minutes\n");
+    const cwd = fileURLToPath(new URL("../../../src/server/test/peers/etcd", import.meta.url));
+    spawnSync("go", ["build", "-o", built, "."], { cwd, stdio: ["ignore", "ignore", "inherit"] });
+  }
+  const program = [built, "etcd"].find((each) => canRun(each));
+  return program === undefined ? undefined : { name: "etcd", program };
 }
 
 /** Returns the version, for example "3.4.23" or "0.1.0". */
-export function versionOf(product: Product): string {
-  const [command, ...args] = commandOf(product);
-  const { stdout } = spawnSync(command ?? "", [...args, "--version"], { encoding: "utf8" });
-  return (
-    /(?:etcd Version|d-engine):? ([0-9][^\s]*)/.exec(product === "etcd" ? stdout : stdout.replace(/etcd Version: .*/, ""))?.[1] ??
-    "?"
-  );
+export function versionOf({ name, program }: Side): string {
+  const [command = "", ...args] = name === "etcd" ? [program] : [process.execPath, program];
+  const { stdout } = spawnSync(command, [...args, "--version"], { encoding: "utf8" });
+  return (name === "etcd" ? /etcd Version: (\S+)/ : /d-engine: (\S+)/).exec(stdout)?.[1] ?? "?";
 }
 
-function commandOf(product: Product): string[] {
-  return product === "etcd" ? ["etcd"] : [process.execPath, fileURLToPath(new URL("../../cli/main.js", import.meta.url))];
+export interface PeerStart {
+  readonly members: 1 | 3;
+  /** The data lie below this directory. */
+  readonly directory: string;
+  /** The member begins with a copy of this data directory. */
+  readonly copyOf?: string;
 }
 
-/** The cluster of one product. */
+/** The cluster of one side. */
 export class Peer {
-  readonly product: Product;
+  readonly side: Side;
   readonly #servers: Servers;
   readonly #ends: readonly (() => unknown)[];
 
-  private constructor(product: Product, servers: Servers, ends: readonly (() => unknown)[]) {
-    this.product = product;
+  private constructor(side: Side, servers: Servers, ends: readonly (() => unknown)[]) {
+    this.side = side;
     this.#servers = servers;
     this.#ends = ends;
   }
 
-  static async start(product: Product, members: number, directory: string): Promise<Peer> {
+  static async start(side: Side, { members, directory, copyOf }: PeerStart): Promise<Peer> {
     const ends: (() => unknown)[] = [];
-    mkdirSync(directory, { recursive: true });
     const options = {
-      directoryPrefix: path.join(directory, `${product}-`),
-      flags: () => ["--quota-backend-bytes", String(2 ** 31)],
+      directoryPrefix: path.join(directory, `${side.name}-`),
+      flags: () => ["--quota-backend-bytes", String(2 ** 32)],
+      prepare: (data: string) => copyOf !== undefined && cpSync(copyOf, data, { recursive: true }),
     };
     try {
       const context = { after: (end: () => unknown) => ends.push(end) };
-      return new Peer(product, await Servers.start(context, product === "etcd" ? "etcd" : "ours", members, options), ends);
+      return new Peer(side, await Servers.start(context, side.program, members, options), ends);
     } catch (error) {
       await Promise.all(ends.map((end) => end()));
       throw error;
+    }
+  }
+
+  /** Starts a cluster, gives it to `run`, and stops it. */
+  static async with<T>(side: Side, start: PeerStart, run: (peer: Peer) => Promise<T>): Promise<T> {
+    const peer = await Peer.start(side, start);
+    try {
+      return await run(peer);
+    } finally {
+      await peer.stop();
     }
   }
 
@@ -74,15 +109,43 @@ export class Peer {
         }
       }
     }
-    throw new Error(`no member of ${this.product} leads`);
+    throw new Error(`no member of ${this.side.name} leads`);
   }
 
-  /** Returns the resident memory of all members, in bytes. */
-  residentBytes(): number {
+  /** Gives `run` a connection to the leader. */
+  async withClient<T>(run: (client: RpcClient) => Promise<T>): Promise<T> {
+    const client = new RpcClient({ endpoints: [`127.0.0.1:${await this.leaderPort()}`] });
+    try {
+      return await run(client);
+    } finally {
+      await client.close();
+    }
+  }
+
+  /** Returns the resident memory of all members, in megabytes. */
+  residentMb(): number {
     return this.#servers.programs().reduce((sum, { child }) => {
       const kibibytes = /VmRSS:\s+([0-9]+) kB/.exec(readFileSync(`/proc/${child.pid}/status`, "latin1"))?.[1];
-      return sum + Number(kibibytes) * 1024;
+      return sum + (Number(kibibytes) * 1024) / 1e6;
     }, 0);
+  }
+
+  /**
+   * Returns the processor time of all threads of all members since their start, in milliseconds.
+   * The time of a whole process is told only in steps of 10 ms. No thread of either server ends.
+   */
+  cpuMs(): number {
+    const files = this.#servers
+      .programs()
+      .flatMap(({ child }) => readdirSync(`/proc/${child.pid}/task`).map((task) => `/proc/${child.pid}/task/${task}/schedstat`));
+    return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, "latin1"), 10) / 1e6, 0);
+  }
+
+  /** Kills the first member, and copies its data directory. */
+  async killAndCopy(to: string): Promise<void> {
+    await this.#servers.stop(0, "SIGKILL");
+    // The lock is a socket, which cannot be copied.
+    cpSync(this.#servers.directories[0]!, to, { recursive: true, filter: (file) => !file.endsWith(".sock") });
   }
 
   async stop(): Promise<void> {

@@ -5,6 +5,9 @@ import { execFile } from "node:child_process";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 
+/** Before the time that counts, the load runs for this part of it. */
+const WARM_UP_SHARE = 1 / 3;
+
 export interface Load {
   readonly port: number;
   /** For example "/etcdserverpb.KV/Put". */
@@ -45,9 +48,9 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
     "-m",
     String(load.streams),
     "-D",
-    String(load.seconds),
+    `${Math.round(load.seconds * 1000)}ms`,
     "--warm-up-time",
-    "1",
+    `${Math.round(load.seconds * WARM_UP_SHARE * 1000)}ms`,
     "-w",
     "24",
     "-W",

@@ -43,8 +43,8 @@ export class Servers {
   }
 
   /**
-   * Starts this many members of one cluster, and waits until all are ready. `program` is "ours" or
-   * the program of an etcd.
+   * Starts this many members of one cluster, and waits until all are ready. `program` is "ours", the
+   * main.js of a build of this package, or the program of an etcd.
    */
   static async start(context: Ending, program: string, count: number, options: ServersOptions = {}): Promise<Servers> {
     const { flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500"], tls, prepare } = options;
@@ -67,6 +67,7 @@ export class Servers {
         client,
       ];
       own.push("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", cluster, ...flags(name));
+      if (program.endsWith(".js")) return new Program(context, ["serve", ...own], { command: [process.execPath, program] });
       return program === "ours" ? new Program(context, ["serve", ...own]) : new Program(context, own, { command: [program] });
     });
     context.after(async () => {

@@ -1,0 +1,65 @@
+/**
+ * Measures embedded writes, one at a time, for the table of `npm run bench:etcd`. This build and an
+ * earlier one take turns in short slices. The rows are printed as JSON.
+ *
+ *   node lone-writes.js '{ "directory": "/tmp", "quick": true, "against": "../before" }'
+ */
+import path from "node:path";
+import { homeFor } from "./against.ts";
+import { startEngine, type Mode } from "./engine.ts";
+import { measure, type Measured } from "./measure.ts";
+
+const { directory, quick, against } = JSON.parse(process.argv[2] ?? "{}") as {
+  readonly directory: string;
+  readonly quick?: boolean;
+  readonly against?: string;
+};
+const directoryPrefix = path.join(directory, "embedded-");
+const homes = new Map([["this", import.meta.url]]);
+if (against !== undefined) homes.set("before", homeFor(against, directoryPrefix));
+
+const SLICE = { operation: "put", clients: 1, keys: 1_000, seconds: 0.2 } as const;
+/** V8 needs this long to compile the code of one node. */
+const WARM_SECONDS = quick === true ? 2 : 4;
+
+type Slices = Map<string, Measured[]>;
+
+async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
+  const slices: Slices = new Map([...homes.keys()].map((name) => [name, []]));
+  for (let start = 0; start < (quick === true ? 1 : 3); start += 1) {
+    const sides = [];
+    for (const [name, home] of homes) {
+      const cluster = await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home });
+      await measure(cluster.nodes, { ...SLICE, seconds: WARM_SECONDS * nodes });
+      sides.push({ name, cluster });
+    }
+    for (let slice = 0; slice < 9; slice += 1) {
+      for (const { name, cluster } of slice % 2 === 0 ? sides : sides.toReversed()) {
+        const measured = await measure(cluster.nodes, SLICE);
+        if (measured.failures > 0) throw new Error(`${measured.failures} writes of ${name} have failed`);
+        slices.get(name)!.push(measured);
+      }
+    }
+    await Promise.all(sides.map(({ cluster }) => cluster.close()));
+  }
+  return slices;
+}
+
+function row(name: string, most: number, slices: Slices, of: "p50Us" | "cpuPerOperationUs"): unknown {
+  const rounds = Object.fromEntries([...slices].map(([side, all]) => [side, all.map((slice) => slice[of])]));
+  return { heading: { name, against: "before", most }, rounds };
+}
+
+const [durable, relaxed, three] = [
+  await measureSlices(1, "durable"),
+  await measureSlices(1, "relaxed"),
+  await measureSlices(3, "durable"),
+];
+process.stdout.write(
+  JSON.stringify([
+    row("one embedded write at a time, one node, p50 us", 0.65, durable, "p50Us"),
+    row("the same with `unsafeNoFsync`", 0.6, relaxed, "p50Us"),
+    row("one embedded write at a time, three nodes, p50 us", 0.8, three, "p50Us"),
+    row("the same, processor us of all three", 0.65, three, "cpuPerOperationUs"),
+  ]),
+);
