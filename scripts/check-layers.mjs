@@ -122,7 +122,7 @@ const parts = {
     "service-context.ts": "answer-room.ts few-at-a-time.ts schema etcd-errors.ts kv-responses.ts backend.ts long-revision.ts",
     watches: "intervals.ts schema etcd-errors.ts handlers.ts backend.ts watch-responses.ts long-revision.ts service-context.ts",
     services:
-      "intervals.ts schema versions.ts codec etcd-errors.ts kv-responses.ts handlers.ts range-pages.ts backend.ts service-context.ts watches answer-room.ts remote logins",
+      "intervals.ts schema versions.ts codec etcd-errors.ts kv-responses.ts handlers.ts range-pages.ts backend.ts service-context.ts watches few-at-a-time.ts answer-room.ts remote logins",
     auth: "intervals.ts schema etcd-errors.ts backend.ts logins services",
     "api.ts": "schema handlers.ts backend.ts service-context.ts logins services auth",
     "index.ts": "few-at-a-time.ts handlers.ts range-pages.ts backend.ts api.ts",

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Servers } from "../server/test/servers.ts";
 import { ETCDS } from "../server/test/wire.ts";
@@ -10,8 +11,9 @@ import { EXIT } from "./exit.ts";
 import { Remote } from "./remote.ts";
 import { Program, temporaryDirectory } from "./test/processes.ts";
 import { askerOf, QUICK_AUTH, startCommand } from "./test/auth-commands.ts";
+import { run } from "./test/world.ts";
 
-const PROGRAMS = [...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];
+const PROGRAMS = ["ours", ...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];
 /** util-linux's `script` gives a program a terminal. */
 const NO_TERMINAL = /util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) ? false : "there is no script(1)";
 
@@ -114,6 +116,21 @@ for (const program of PROGRAMS) {
       assert.match(refused.stderr, /permission denied/);
     });
 
+    // An etcd lets a stream keep the rights with which it has begun.
+    if (program === "ours") {
+      await context.test("a watch and the listener of an election end with their right", async () => {
+        await root.says("user grant-role alice app", /has the role/);
+        const leader = startCommand(context, root, "elect app/e first");
+        const followers = ["watch app/k --rev 1", "elect app/e --listen"].map((each) => startCommand(context, alice, each));
+        await Promise.all([leader, ...followers].map((each) => each.printed(/\n/)));
+        await root.says("role revoke-permission app app/ --prefix", /no longer/);
+        for (const { code, stderr } of await Promise.all(followers.map(({ ended }) => ended))) {
+          assert.equal(code, EXIT.refused);
+          assert.match(stderr, /permission denied\n$/);
+        }
+      });
+    }
+
     await context.test("auth is turned off again", async () => {
       await root.says("role delete app", "role app is deleted\n");
       await root.says("auth disable -o json", '{"enabled":false}\n');
@@ -121,3 +138,27 @@ for (const program of PROGRAMS) {
     });
   });
 }
+
+test("a watch, a lock and a listener go on when their streams end with their tokens", { timeout: 60_000 }, async (context) => {
+  const flags = [...QUICK_AUTH, "--auth-token-ttl", "1", "--auth-token-ends-streams"];
+  const [address = ""] = (await Servers.start(context, "ours", 1, { flags: () => flags })).addresses;
+  const root = askerOf(address, "root:top");
+  await root.says("user add root:top", /added/);
+  await root.says("auth enable", /on/);
+  const leader = startCommand(context, root, "elect e first");
+  await leader.printed(/first/);
+  const [watch, listener, waiting] = ["watch k", "elect e --listen", "lock e"].map((each) => startCommand(context, root, each));
+  await sleep(1_500);
+  await root.says("put k v", /revision/);
+  await watch!.printed(/^PUT\nk\nv\n$/);
+  await root.says(`del ${leader.stdout().split("\n")[0]}`, "1\n");
+  await waiting!.printed(/^e\//);
+  await listener!.printed(/^e\/\w+\nfirst\ne\/\w+\n\n$/);
+});
+
+test("the prompt of dev logs in too", { timeout: 60_000 }, async () => {
+  const typed = ["user add root:top", "auth enable", "put k refused", "put k v --user root:top", "history k --user root:top"];
+  const { stdout, stderr } = await run(["dev", "--nodes", "1"], { stdin: `${typed.join("\n")}\n` });
+  assert.match(stdout, /value\n2 +put +root +v\n$/);
+  assert.match(stderr, /auth is on: log in with --user/);
+});

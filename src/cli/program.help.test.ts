@@ -61,7 +61,7 @@ bytes are \`{"base64": "..."}\`.
 
 \`lock NAME COMMAND...\` ends with the code of its command.
 
-Commands that talk to a server also work with etcd. You can write the options that all commands share before the command. If a command line begins with a setting of the
+Commands that talk to a server also work with etcd, and [log in](auth.md#how-a-command-logs-in) if auth is on. You can write the options that all commands share before the command. If a command line begins with a setting of the
 server, \`serve\` runs, as with etcd's own program.
 
 ${block(overview())}

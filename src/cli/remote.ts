@@ -193,9 +193,9 @@ export const splitEndpoints = (list: string): string[] =>
     .filter((each) => each !== "");
 
 /** Returns the value of --timeout in milliseconds. */
-function timeoutOf(line: CommandLine): number {
+export function timeoutOf(line: CommandLine, defaultMs: number = DEFAULT_TIMEOUT_MS): number {
   const text = line.text("timeout");
-  if (text === undefined) return DEFAULT_TIMEOUT_MS;
+  if (text === undefined) return defaultMs;
   const ms = durationMs(text, "--timeout");
   if (ms < 1 || ms > TIMEOUT_MS_MAX) throw usageError("--timeout must be from 1ms to 24h");
   return ms;

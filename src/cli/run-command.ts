@@ -7,6 +7,7 @@ import { EXIT, exitOf, type ExitCode } from "./exit.ts";
 const READS: ReadonlySet<string> = new Set([
   "get",
   "watch",
+  "history",
   "status",
   "tree",
   "locks",

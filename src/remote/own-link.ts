@@ -45,6 +45,7 @@ class OwnLink implements MemberLink, CallStreamListener {
   status!: NodeStatus;
   revision = 0;
   leaderlessMs = 0;
+  user = "";
   readonly #stream: CallStream;
   readonly #output = new LinkOutput(() => this.#stream.close());
   readonly #onGreeted: () => void;
@@ -93,6 +94,7 @@ class OwnLink implements MemberLink, CallStreamListener {
         this.limits = { messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
         demandAll("number", [...Object.values(this.limits), answer.leaderlessMs]);
         this.leaderlessMs = answer.leaderlessMs;
+        this.user = answer.user ?? "";
         this.#onGreeted();
       } else if (answer.kind !== "pong") this.#output.answer(answer);
     } catch (error) {
@@ -164,6 +166,8 @@ function bodyOf(call: ToNode): Request {
       return { watch: watchOf(call) };
     case "lease":
       return { lease: { id: call.lease, keys: call.keys } };
+    case "accounts":
+      return { accounts: call.list };
     case "hash":
       return { hash: call.revision };
     case "backup":

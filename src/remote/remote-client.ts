@@ -3,6 +3,8 @@
  * router instead of a node. So both check, pack, batch and unpack their calls with the same code.
  */
 import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
+import { AuthCalls } from "../client/auth/auth-calls.ts";
+import { passwordProblem } from "../client/auth/passwords.ts";
 import { failure } from "../client/caller-stack.ts";
 import { BATCH_BYTES_MAX } from "../client/calls/calls.ts";
 import type { Client, Primitives } from "../client/client.ts";
@@ -10,7 +12,7 @@ import { internalsOf } from "../client/opening/engine-internals.ts";
 import { LocalEngine } from "../client/opening/local-engine.ts";
 import type { EngineSettings } from "../client/options/engine-options.ts";
 import { addRecipes } from "../client/recipes/recipes.ts";
-import type { EngineError } from "../errors.ts";
+import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, ToNode } from "../node/context/boundary.ts";
@@ -102,12 +104,12 @@ class RemotePort implements NodePort, RouterListener {
     // An etcd takes one call at a time. In a session, several batches fit into the window at once.
     calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: batchBytesOf(limits) });
     this.#connecting.cancel();
-    this.#settle(this.#clientOf(engine));
+    this.#settle(this.#clientOf(engine, protocol));
     return engine;
   }
 
   /** Returns an object with the calls of a client, and without those that only a member has. */
-  #clientOf(engine: LocalEngine): Client {
+  #clientOf(engine: LocalEngine, protocol: MemberLink["protocol"]): Client {
     const { clock, random } = this.#host;
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {
@@ -135,7 +137,8 @@ class RemotePort implements NodePort, RouterListener {
       leases: engine.leases,
       maintenance: engine.maintenance,
       cluster: engine.cluster,
-      auth: engine.auth,
+      // An etcd wants to hash passwords itself. A client never changes its protocol.
+      auth: protocol === "etcd" ? new AuthCalls(internalsOf(engine)!.context, unhashed) : engine.auth,
       close,
       [Symbol.asyncDispose]: close,
     };
@@ -174,6 +177,11 @@ class RemotePort implements NodePort, RouterListener {
   onGone(): void {}
   ref(): void {}
   unref(): void {}
+}
+
+function unhashed(password: string): Promise<string> {
+  const problem = passwordProblem(password);
+  return problem === undefined ? Promise.resolve(password) : Promise.reject(invalidArgument("password", problem));
 }
 
 /** A batch is closed when it is larger than this. Its last command must still fit into a message. */

@@ -151,8 +151,14 @@ export class Guard {
 
   #runHeld(request: unknown, call: HeldCall, { caller, endsAtMs }: Login, needs: readonly Need[]): unknown {
     const abort = (error: unknown): void => call.abort(this.#wireError(error) as RpcError);
-    const release = this.#rule.judging === "held" ? this.#gate.hold(caller, needs, abort) : undefined;
     let timer: Timer | undefined;
+    const onRefused = (error: EngineError): void => {
+      const { graceMs } = this.#rule;
+      if (graceMs === undefined || error.code !== "UNAUTHENTICATED") return abort(error);
+      timer?.cancel();
+      timer = this.#clock.setTimer(Math.max(0, Math.min(graceMs, endsAtMs - this.#clock.wallNow())), () => abort(error));
+    };
+    const release = this.#rule.judging === "held" ? this.#gate.hold(caller, needs, onRefused) : undefined;
     if (endsAtMs !== Infinity) {
       timer = this.#clock.setTimer(Math.min(TIMER_MS_MAX, endsAtMs - this.#clock.wallNow()), () =>
         abort(etcdError("tokenEnded")),

@@ -22,4 +22,6 @@ export interface Rule<Request> {
   readonly needs: (request: Request, txnOpsMax: number) => readonly Need[];
   /** Locks and elections tell a denial with the code UNKNOWN, as in etcd. */
   readonly isRecipe?: boolean;
+  /** A held call whose token has become bad is ended this much later. Its handler must judge each request. */
+  readonly graceMs?: number;
 }

@@ -168,8 +168,12 @@ export const RULES: Rules = {
     FinishUpgrade: admin("settled"),
     ChangeMember: admin("settled"),
   },
-  // Each request of the stream is judged by client/auth/call-needs.ts.
-  "d_engine.remote.Remote": { Calls: anyUser("held") },
+  "d_engine.remote.Remote": {
+    // Each request of the stream is judged by client/auth/call-needs.ts. In the grace its client
+    // gets the answers to the writes under way, such as the one that has turned auth on.
+    Calls: { ...anyUser("held"), graceMs: 800 },
+    History: { judging: "read", needs: ({ key }) => read(keysOf({ key, range_end: new Uint8Array(0) })) },
+  },
   "grpc.health.v1.Health": { Check: OPEN, Watch: OPEN },
   "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("held") },
 };

@@ -68,6 +68,11 @@ export function checkedCall(request: RemoteRequest, limits: MemberLimits): Answe
   }
   if (request.leases !== undefined) return { kind: "leases", ...reading };
   if (request.members !== undefined) return { kind: "members", ...asked };
+  if (request.accounts !== undefined) {
+    const list = request.accounts;
+    demand(list === "none" || list === "users" || list === "roles", "the list of accounts is unknown");
+    return { kind: "accounts", ...asked, list };
+  }
   if (request.inspect !== undefined) return { kind: "inspect", ...asked };
   if (hash !== undefined) return { kind: "hash", ...asked, revision: hash };
   if (backup !== undefined) return { kind: "backup", ...asked, backup };

@@ -12,6 +12,8 @@ export const STREAM_CALLS_MAX = 1_024;
 export const STREAM_WAIT_MS_MAX = 60_000;
 /** With this window, the log has room for the sessions of about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
+/** The id of no call. UNAUTHENTICATED for it says that the token of the stream is bad from now on. */
+export const WHOLE_STREAM = 0;
 /** Each message of a watch costs this much credit, besides its packed bytes. */
 export const WATCHED_CREDIT_BYTES = 64;
 
@@ -28,7 +30,13 @@ export interface MemberLimits {
 /** Everything that a member sends. */
 export type RemoteAnswer =
   | FromNode
-  | { readonly kind: "hello"; readonly status: NodeStatus; readonly limits: MemberLimits; readonly leaderlessMs: number }
+  | {
+      readonly kind: "hello";
+      readonly status: NodeStatus;
+      readonly limits: MemberLimits;
+      readonly leaderlessMs: number;
+      readonly user?: string | undefined;
+    }
   | { readonly kind: "pong" };
 
 /** The fields that travel as bytes, by the kind of the answer. */

@@ -4,13 +4,21 @@
  * behind is cancelled. It knows no sockets, so a simulated member uses it too.
  */
 import type { EngineInternals } from "../../client/opening/engine-internals.ts";
+import { NEEDS_USER } from "../../core/kv/accounts/judge.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../node/context/boundary.ts";
 import { bytesOfAnswer, isHeldCall } from "../../node/context/call-table.ts";
 import type { AnswerRoom } from "../answer-room.ts";
 import type { MessageInit } from "../schema/messages.ts";
 import { checkedCall, checkedWatch, type AnsweredCall, type RemoteRequest } from "./checked-requests.ts";
-import { packAnswer, STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX, type MemberLimits, type RemoteAnswer } from "./protocol.ts";
+import {
+  packAnswer,
+  STREAM_CALLS_MAX,
+  STREAM_WAIT_MS_MAX,
+  WHOLE_STREAM,
+  type MemberLimits,
+  type RemoteAnswer,
+} from "./protocol.ts";
 import { RelayedWatch, type WatchOutlet } from "./relayed-watch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { UserCalls } from "../../client/auth/user-calls.ts";
@@ -50,6 +58,7 @@ export class ServedStream implements WatchOutlet {
   readonly #options: ServedStreamOptions;
   readonly #engine: EngineInternals;
   readonly #sender: UserCalls;
+  readonly #releaseHold: () => void;
   readonly #limits: MemberLimits;
   /** Both maps have the client's ids as keys. */
   readonly #calls = new Map<CallId, Relayed>();
@@ -67,6 +76,10 @@ export class ServedStream implements WatchOutlet {
     this.#options = options;
     this.#engine = options.engine;
     this.#sender = new UserCalls(options.engine.context, options.engine.gate, options.caller);
+    // An idle client learns of a bad token at once, and logs in again before its next call.
+    this.#releaseHold = this.#sender.hold(NEEDS_USER, (error) => {
+      if (error.code === "UNAUTHENTICATED") this.#fail(WHOLE_STREAM, error);
+    });
     const { requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin } = options.engine.context.settings;
     this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
   }
@@ -116,7 +129,14 @@ export class ServedStream implements WatchOutlet {
       await status.readMembers({ timeoutMs: Math.min(timeoutMs, STREAM_WAIT_MS_MAX), signal: this.#closed.signal });
     if (context.ended || ENDED_STATES.has(status.state.value.kind)) throw notServing();
     this.#told = status.node;
-    this.send({ kind: "hello", status: publicStatus(status.node), limits: this.#limits, leaderlessMs: status.leaderlessMs });
+    const { user } = this.#options.caller;
+    this.send({
+      kind: "hello",
+      status: publicStatus(status.node),
+      limits: this.#limits,
+      leaderlessMs: status.leaderlessMs,
+      user,
+    });
     await Promise.all(
       [status.state, status.leader, status.members].map((value) => this.#follow(value.follow(this.#closed.signal))),
     );
@@ -265,6 +285,7 @@ export class ServedStream implements WatchOutlet {
   /** Must be called when the stream has ended. */
   close(): void {
     this.#closed.abort();
+    this.#releaseHold();
     this.#putOff.clear();
     for (const id of [...this.#calls.keys(), ...this.#watches.keys()]) this.#cancel(id);
   }

@@ -393,6 +393,7 @@ export const PROTO_MESSAGES = {
     backup: [19, "uint64", "call"],
     move_leader: [20, "string", "call"],
     change: [21, "message d_engine.remote.Change", "call"],
+    accounts: [22, "string", "call"],
   },
   "d_engine.remote.Freshness": {
     consistency: [1, "enum d_engine.remote.Freshness.Consistency"],
@@ -423,6 +424,18 @@ export const PROTO_MESSAGES = {
     promotable: [5, "bool"],
   },
   "d_engine.remote.Answer": { revision: [1, "uint64"], fields: [2, "string"], packed: [3, "repeated bytes"] },
+  "d_engine.remote.HistoryRequest": { key: [1, "bytes"], from_revision: [2, "uint64"], to_revision: [3, "uint64"] },
+  "d_engine.remote.HistoryResponse": {
+    versions: [1, "repeated message d_engine.remote.Version"],
+    next_revision: [2, "uint64"],
+    to_revision: [3, "uint64"],
+  },
+  "d_engine.remote.Version": {
+    revision: [1, "uint64"],
+    kind: [2, "enum d_engine.remote.Version.Kind"],
+    value: [3, "bytes"],
+    author: [4, "string"],
+  },
   "grpc.health.v1.HealthCheckRequest": { service: [1, "string"] },
   "grpc.health.v1.HealthCheckResponse": { status: [1, "enum grpc.health.v1.HealthCheckResponse.ServingStatus"] },
   "grpc.reflection.v1.ServerReflectionRequest": {
@@ -513,6 +526,7 @@ export const PROTO_ENUMS = {
   "d_engine.common.NodeStatus": { NODE_STATUS_UNSPECIFIED: 0, NODE_STATUS_PROMOTABLE: 1, NODE_STATUS_READ_ONLY: 2, NODE_STATUS_ACTIVE: 3 },
   "d_engine.remote.Freshness.Consistency": { LINEARIZABLE: 0, LEASE: 1, EVENTUAL: 2 },
   "d_engine.remote.Watch.Only": { ALL: 0, PUTS: 1, DELETES: 2 },
+  "d_engine.remote.Version.Kind": { PUT: 0, DELETE: 1, EXPIRY: 2, REVOCATION: 3 },
   "grpc.health.v1.HealthCheckResponse.ServingStatus": { UNKNOWN: 0, SERVING: 1, NOT_SERVING: 2, SERVICE_UNKNOWN: 3 },
 } as const;
 
@@ -582,7 +596,10 @@ export const SERVICES = {
     FinishUpgrade: ["unary", "d_engine.server.cluster.FinishUpgradeRequest", "d_engine.server.cluster.FinishUpgradeResponse"],
     ChangeMember: ["unary", "d_engine.server.cluster.ChangeMemberRequest", "d_engine.server.cluster.ChangeMemberResponse"],
   },
-  "d_engine.remote.Remote": { Calls: ["bidi", "d_engine.remote.Request", "d_engine.remote.Answer"] },
+  "d_engine.remote.Remote": {
+    Calls: ["bidi", "d_engine.remote.Request", "d_engine.remote.Answer"],
+    History: ["unary", "d_engine.remote.HistoryRequest", "d_engine.remote.HistoryResponse"],
+  },
   "grpc.health.v1.Health": {
     Check: ["unary", "grpc.health.v1.HealthCheckRequest", "grpc.health.v1.HealthCheckResponse"],
     Watch: ["serverStream", "grpc.health.v1.HealthCheckRequest", "grpc.health.v1.HealthCheckResponse"],

@@ -1,14 +1,24 @@
 /** The service for connect(). remote/served-stream.ts serves a stream. */
 import { AnswerRoom } from "../answer-room.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
+import { FewAtATime } from "../few-at-a-time.ts";
 import type { ServiceHandlers } from "../handlers.ts";
 import { ServedStream } from "../remote/served-stream.ts";
 import type { ServiceContext } from "../service-context.ts";
+import { readKeyHistory } from "./key-history.ts";
+
+/** So many pages of histories are read at a time. Each may look through all of history. */
+const HISTORIES_MAX = 4;
 
 /** Returns the handlers. `messageBytesMax` is the size of the largest request that the server takes. */
 export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
   const room = new AnswerRoom(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
+  const histories = new FewAtATime(HISTORIES_MAX);
   return {
+    History: (request, call) =>
+      histories
+        .run(() => (call.isCancelled ? Promise.reject(etcdError("cancelled")) : readKeyHistory(context.backend, request)))
+        .catch((error: unknown) => Promise.reject(wireError(error) as Error)),
     Calls: async (call, caller) => {
       let writable: Promise<void> | undefined;
       const onWritable = (): void => {

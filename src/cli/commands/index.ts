@@ -1,6 +1,7 @@
 /** All commands, in the order of the help. */
 import type { ProgramCommand } from "../command.ts";
 import { authCommands } from "./auth.ts";
+import { authRecover } from "./auth-recover.ts";
 import { certsCommands } from "./certs.ts";
 import { checkPerf } from "./check-perf.ts";
 import { compact } from "./compact.ts";
@@ -14,6 +15,7 @@ import { del } from "./del.ts";
 import { devOf } from "./dev.ts";
 import { elect } from "./elect.ts";
 import { get } from "./get.ts";
+import { history } from "./history.ts";
 import { leaseGrant, leaseKeepAlive, leaseList, leaseRevoke, leaseTimeToLive } from "./lease.ts";
 import { lock } from "./lock.ts";
 import { locks } from "./locks.ts";
@@ -36,6 +38,7 @@ export const commands: readonly ProgramCommand[] = [
   get,
   del,
   watch,
+  history,
   txn,
   leaseGrant,
   leaseRevoke,
@@ -61,6 +64,7 @@ export const commands: readonly ProgramCommand[] = [
   ...userCommands,
   ...roleCommands,
   ...authCommands,
+  authRecover,
   ...certsCommands,
   checkPerf,
   devOf(() => commands),

@@ -6,7 +6,7 @@ import { readPassword } from "../password-input.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { accountsCommand, lines, nameOf, orNo, readRole } from "./role.ts";
 
-const PASSWORD_OPTIONS: readonly OptionSpec[] = [
+export const PASSWORD_OPTIONS: readonly OptionSpec[] = [
   { name: "new-user-password", kind: "text", value: "PASSWORD", help: "Gives the user this password" },
   { name: "interactive", kind: "flag", help: "With =false, asks only once for the password on a terminal" },
 ];
@@ -15,7 +15,7 @@ const PASSWORD_NOTES = [
   "If the password of --user comes from there too, that one is the first line.",
 ];
 
-async function newPassword(name: string, line: CommandLine, world: World): Promise<string> {
+export async function newPassword(name: string, line: CommandLine, world: World): Promise<string> {
   const given = line.text("new-user-password");
   if (given !== undefined) return given;
   const password = await readPassword(world, `new password of ${name}`);

@@ -21,6 +21,7 @@ import { EXIT, ExitError, exitOf, type ExitCode } from "../exit.ts";
 import { greet } from "./greeting.ts";
 import { openMetricsListeners, type MetricsListeners } from "./metrics-listeners.ts";
 import { notifyReady } from "./systemd-notify.ts";
+import { followRecoveryRequests } from "./recovery-requests.ts";
 import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
 import { inSettings, startError } from "./start-error.ts";
@@ -132,6 +133,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   let server: Server | undefined;
   let metrics: MetricsListeners | undefined;
   let leave = false;
+  const closing = new AbortController();
   try {
     server = await startServer(engine, settings.serve);
     metrics = await openMetricsListeners(engine, server, settings);
@@ -139,12 +141,15 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
     greet(world, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_SYNC_MS)
       log.write("warn", "the disk is slow: each write waits for a sync", { syncMs: Math.round(syncMs * 100) / 100 });
-    announceReady(engine, server.addresses, log, world);
+    const recover = async (): Promise<void> =>
+      isKept ? followRecoveryRequests(engine, dataDir, log, closing.signal) : undefined;
+    announceReady(engine, { addresses: server.addresses, recover }, log, world);
     await ended(engine, world.signal);
     leave = settings.leavesOnStop;
     log.write("info", "closing: calls under way end, then leadership is handed over; a second signal ends it at once");
   } finally {
     clearInterval(renewing);
+    closing.abort();
     try {
       await Promise.all([server?.close(), metrics?.close()]);
     } finally {
@@ -165,11 +170,17 @@ function rereadAtHangup(engine: Engine, log: ServerLog, world: World): void {
 
 /**
  * Logs that a majority answers. Programs that start the server may wait for this line, as they do
- * with etcd.
+ * with etcd. `recover` comes first, so that root can log in with a password from `auth recover` then.
  */
-function announceReady(engine: Engine, addresses: readonly string[], log: ServerLog, world: World): void {
+function announceReady(
+  engine: Engine,
+  { addresses, recover }: { readonly addresses: readonly string[]; readonly recover: () => Promise<void> },
+  log: ServerLog,
+  world: World,
+): void {
   engine.waitReady({ timeoutMs: Number.POSITIVE_INFINITY, signal: world.signal }).then(
-    () => {
+    async () => {
+      await recover();
       log.write("info", "ready to serve client requests", { addresses: addresses.join(", ") });
       notifyReady(world, log);
     },

@@ -32,9 +32,12 @@ export function changeAccounts(context: SenderContext, change: AccountChange, ca
 /** The interface Auth describes the methods. */
 export class AuthCalls implements Auth {
   readonly #context: SenderContext;
+  readonly #hash: (password: string) => Promise<string>;
 
-  constructor(context: SenderContext) {
+  /** `hash` returns what a change carries for a password. */
+  constructor(context: SenderContext, hash: (password: string) => Promise<string> = hashPassword) {
     this.#context = context;
+    this.#hash = hash;
   }
 
   enable(options?: CallOptions): Promise<void> {
@@ -55,7 +58,12 @@ export class AuthCalls implements Auth {
       checkOptions(user ?? null, KNOWN_USER, "user");
       const name = checkAccountName(user.name, "name");
       const roles = listOf(user.roles, "roles", USER_ROLES_MAX).map((role) => checkAccountName(role, "roles"));
-      return { kind: "addUser", user: name, roles, hash: user.password === undefined ? undefined : await hashOf(user.password) };
+      return {
+        kind: "addUser",
+        user: name,
+        roles,
+        hash: user.password === undefined ? undefined : await this.#hash(checkedPassword(user.password)),
+      };
     });
   }
 
@@ -63,7 +71,7 @@ export class AuthCalls implements Auth {
     return this.#change(options, async () => ({
       kind: "changePassword",
       user: checkAccountName(name, "name"),
-      hash: await hashOf(password),
+      hash: await this.#hash(checkedPassword(password)),
     }));
   }
 
@@ -150,10 +158,10 @@ function userAndRole(user: string, role: string): { readonly user: string; reado
   return { user: checkAccountName(user, "name"), role: checkAccountName(role, "role") };
 }
 
-function hashOf(password: unknown): Promise<string> {
+function checkedPassword(password: unknown): string {
   // The error must not show the password.
   if (typeof password !== "string" || password === "") throw invalidArgument("password", "it must be a text that is not empty");
-  return hashPassword(password);
+  return password;
 }
 
 function listOf<T>(list: readonly T[] | undefined, argument: string, lengthMax: number): readonly T[] {

@@ -9,7 +9,7 @@ import type { Method } from "../../rpc/grpc/method.ts";
 import type { Channel } from "../grpc/channel.ts";
 import { revisionOfResponse, type Headed } from "./etcd-results.ts";
 
-type Service = "KV" | "Watch" | "Lease" | "Cluster" | "Maintenance";
+type Service = "KV" | "Watch" | "Lease" | "Cluster" | "Maintenance" | "Auth";
 type Methods<S extends Service> = (typeof SERVICES)[`etcdserverpb.${S}`];
 type RequestOf<Row> = Row extends readonly [unknown, infer Name extends MessageName, unknown] ? MessageInit<Name> : never;
 type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extends MessageName] ? ProtoMessage<Name> : never;

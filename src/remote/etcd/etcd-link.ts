@@ -8,6 +8,7 @@ import type { CallId, FromNode, NodeStatus, ToNode } from "../../node/context/bo
 import type { Call } from "../../node/context/call-table.ts";
 import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
 import { LinkOutput, noEndpoint, type DialOptions, type LinkListener, type MemberLink } from "../routing/link.ts";
+import { readEtcdAccounts } from "./etcd-auth.ts";
 import { EtcdCalls, type EtcdConnection } from "./etcd-calls.ts";
 import { etcdFailure, isEtcdBusy, isEtcdGone, type FailedEtcdCall } from "./etcd-failures.ts";
 import { readEtcdKeys, readEtcdLease, readEtcdLeases, readEtcdRange, readEtcdTxn } from "./etcd-reads.ts";
@@ -190,6 +191,8 @@ class EtcdLink implements MemberLink {
         return readEtcdLease(etcd, call);
       case "leases":
         return readEtcdLeases(etcd, call);
+      case "accounts":
+        return readEtcdAccounts(etcd, call);
       case "members":
         await etcd.catchUp();
         await this.#readStatus(etcd);

@@ -7,6 +7,7 @@ import type { TxnCommand, TxnCompare, TxnPut } from "../../core/kv/commands/txn-
 import { ResultWriter } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import { changeEtcdAccounts } from "./etcd-auth.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { etcdKeys, etcdLacks, etcdPut, etcdTxn, noIncrement } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, unpackedKvOf, type Headed } from "./etcd-results.ts";
@@ -38,6 +39,8 @@ export async function writeToEtcd(etcd: EtcdCalls, reader: command.CommandReader
       return done(reader, await etcd.ask("Lease", "LeaseRevoke", { ID: reader.lease }));
     case command.OP_LEASE_RENEW:
       return etcd.connection.channel.authorized(() => renew(etcd, reader.value()));
+    case command.OP_ACCOUNTS:
+      return changeEtcdAccounts(etcd, reader.value());
     default:
       throw noIncrement();
   }

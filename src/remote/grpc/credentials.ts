@@ -7,6 +7,9 @@ import { isToken, type ConnectSettings } from "../options.ts";
 const ASK_MS = 60_000;
 /** Unless a server refuses its token, it is not asked again sooner than this. */
 const ASK_MS_MIN = 500;
+/** A password that was refused is not tried again for a time, which doubles from the first value to the second. */
+const REFUSED_MS_MIN = 1_000;
+const REFUSED_MS_MAX = 30_000;
 
 /** Returns the token for a user, or undefined if the server wants none. */
 export type LogIn = (user: { readonly username: string; readonly password: string }) => Promise<string | undefined>;
@@ -20,6 +23,7 @@ export class Credentials {
   readonly #clock: Clock;
   #asking: Promise<void> | undefined;
   #timer: Timer | undefined;
+  #refused: { readonly error: EngineError; readonly at: number; readonly forMs: number } | undefined;
   #isClosed = false;
 
   constructor(settings: Pick<ConnectSettings, "auth" | "connectTimeoutMs" | "log">, clock: Clock) {
@@ -33,13 +37,27 @@ export class Credentials {
   async renew(logIn: LogIn): Promise<void> {
     const { auth } = this.#settings;
     if (auth === undefined) return;
-    if ("username" in auth) this.token = await logIn(auth);
+    if ("username" in auth) await this.#logIn(() => logIn(auth));
     else if (typeof auth.token === "function") await this.#askOnce(auth.token);
   }
 
   close(): void {
     this.#isClosed = true;
     this.#timer?.cancel();
+  }
+
+  /** A server slows down all logins of a user from an address that keeps sending a wrong password. */
+  async #logIn(logIn: () => ReturnType<LogIn>): Promise<void> {
+    const refused = this.#refused;
+    if (refused !== undefined && this.#clock.now() < refused.at + refused.forMs) throw refused.error;
+    try {
+      this.token = await logIn();
+      this.#refused = undefined;
+    } catch (error) {
+      const forMs = refused === undefined ? REFUSED_MS_MIN : Math.min(2 * refused.forMs, REFUSED_MS_MAX);
+      if (EngineError.is(error, "UNAUTHENTICATED")) this.#refused = { error, at: this.#clock.now(), forMs };
+      throw error;
+    }
   }
 
   #askOnce(give: () => string | Promise<string>): Promise<void> {

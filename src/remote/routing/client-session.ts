@@ -64,6 +64,12 @@ export class ClientSession {
     else this.#knownUntil = Math.max(this.#knownUntil, numbers.givenAt + CLIENT_SESSION.lifeMs / 2);
   }
 
+  /** Takes the numbers out of a write that was refused as a whole. It may get new ones. */
+  unnumber({ record }: PackedWrite, numbers: WriteNumbers): void {
+    this.#unsettled.delete(numbers);
+    writeBatchSession(record, undefined);
+  }
+
   /** Returns the write that opens a session. Its results must be passed to onOpened(). */
   opening(): PackedWrite {
     this.forget();

@@ -97,6 +97,11 @@ export class LinkChoice {
     this.#release();
   }
 
+  /** Gives the link up as if it were lost. The next one is made with new credentials, if need be. */
+  drop(reason: string): void {
+    this.#onLost(noEndpoint(reason));
+  }
+
   /** Begins another search if the link or its leader has changed. */
   #review(): void {
     if (this.#isClosed) return;

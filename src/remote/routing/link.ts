@@ -22,6 +22,8 @@ export interface MemberLink {
   readonly revision: number;
   /** How long the member had been without a leader when the link was made. An etcd does not tell. */
   readonly leaderlessMs?: number;
+  /** The user as whom the member takes this link. It is "" for nobody. An etcd does not tell. */
+  readonly user?: string;
   /** This number changes whenever something arrives, also a part of a message. */
   readonly heard: number;
   /** Says why watches cannot ask for progress, or is undefined if they can. */

@@ -1,9 +1,19 @@
 /** One call of a remote client, from its start to its answer, over however many links it takes. */
 import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
 import { namingLimit, toWire, type EngineError } from "../../errors.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
 import type { Timed } from "../../node/data/deadline-heap.ts";
 import type { WriteNumbers } from "./client-session.ts";
+
+/** Tells whether a member has refused a call for the token of its link. It has then done nothing. */
+export function refusesToken(answer: FromNode): boolean {
+  if (answer.kind !== "written") return answer.kind === "failed" && answer.error.code === "UNAUTHENTICATED";
+  // All commands of a write have the same caller, so the first one speaks for the others.
+  const reader = new ResultReader(answer.results);
+  const code = reader.next() ? reader.refusal?.code : undefined;
+  return code === "badToken" || code === "noUser";
+}
 
 /** The answer to any other call has the kind of the call. */
 const ANSWER_KINDS: Readonly<Partial<Record<AnsweredCall["kind"], FromNode["kind"]>>> = {

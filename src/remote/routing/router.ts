@@ -2,10 +2,13 @@
  * Stands for the node in a remote client. It takes the calls that a node takes, sends them over the
  * chosen link, and answers each exactly once. When a link is lost, reads, watches and numbered
  * writes go on over the next one. Any other write that has left fails with `mayHaveApplied`.
+ *
+ * A link keeps the token with which it began. When the member refuses that, the router sends nothing
+ * more, waits for the answers to its changes, and gives the link up. The next link logs in again.
  */
 import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
 import { STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
-import { EngineError, fromWire } from "../../errors.ts";
+import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
 import type { OwnWrite } from "../../node/context/replicated-state.ts";
@@ -14,7 +17,7 @@ import { ClientSession } from "./client-session.ts";
 import { LinkChoice, type LinkChoiceOptions, type LinkUser } from "./link-choice.ts";
 import { noEndpoint, type MemberLink } from "./link.ts";
 import { ResumedWatch } from "./resumed-watch.ts";
-import { RoutedCall } from "./routed-call.ts";
+import { refusesToken, RoutedCall } from "./routed-call.ts";
 
 /** A member knows best why a call has taken too long. Its answer may come this much later. */
 const GRACE_MS = 100;
@@ -57,6 +60,9 @@ export class Router implements LinkUser {
   #timerAt = Number.POSITIVE_INFINITY;
   #nextOwnCall = OWN_CALLS;
   #isOpeningSession = false;
+  #isTokenRefused = false;
+  /** The user of the last link. Only the user who has opened a session may use it. */
+  #user: string | undefined;
   #onIdle: (() => void) | undefined;
 
   /** Begins to connect. */
@@ -120,6 +126,7 @@ export class Router implements LinkUser {
   /** Ends the link. Calls fail with CLOSED. */
   close(): void {
     this.#choice.close();
+    this.#isTokenRefused = false;
     this.#timer?.cancel();
     for (const routed of this.#sent) routed.isInDoubt = true;
     for (const routed of this.#calls.values()) this.#fail(routed, new EngineError("CLOSED", "the client is closed", {}));
@@ -156,9 +163,10 @@ export class Router implements LinkUser {
 
   /** Sends what may leave now. Changes leave in the order in which they were made. */
   #pump(): void {
+    if (this.#isTokenRefused && this.#sentChanges === 0) this.#choice.drop("the member does not take the token any more");
     const { link, isMoving } = this.#choice;
     if (this.#calls.size === 0) return this.#onIdle?.();
-    if (link === undefined) return;
+    if (link === undefined || this.#isTokenRefused) return;
     for (const routed of this.#waitingOthers) {
       if (this.#sent.size - this.#sentChanges >= SENT_MAX) break;
       this.#send(routed, link);
@@ -176,6 +184,8 @@ export class Router implements LinkUser {
     if (link.protocol === "etcd") return true;
     // The id of a member is never used again. Often the link ends because its own member is removed.
     if (routed.call.kind === "changeMember") routed.isRepeatable = routed.call.change.what === "remove";
+    // A move can end its own link too. If the named member leads already, it changes nothing.
+    if (routed.call.kind === "moveLeader") routed.isRepeatable = routed.call.to !== undefined;
     if (routed.call.kind !== "write" || routed.numbers !== undefined) return true;
     const numbers = this.#session.number(routed.call);
     if (numbers === "closed") this.#openSession();
@@ -247,6 +257,8 @@ export class Router implements LinkUser {
 
   onAnswer(answer: FromNode): void {
     if (answer.kind === "status") this.#listener.onAnswer(answer);
+    else if ("call" in answer && this.#choice.link?.protocol === "d-engine" && refusesToken(answer))
+      this.#onTokenRefused(answer, this.#calls.get(answer.call));
     else if ("call" in answer) {
       const routed = this.#calls.get(answer.call);
       if (routed !== undefined) this.#onCallAnswered(routed, answer);
@@ -254,6 +266,22 @@ export class Router implements LinkUser {
       if (passed !== undefined) this.#listener.onAnswer(passed);
     }
     this.#pump();
+  }
+
+  /** Watches and reads go on over the next link by themselves. A change must be queued again. */
+  #onTokenRefused(answer: FromNode, routed: RoutedCall | undefined): void {
+    this.#isTokenRefused = true;
+    if (routed?.isChange !== true) return;
+    // An earlier attempt may still arrive, so the write must keep its numbers. But the session
+    // remembers a refusal that has come through the log, and would only repeat it.
+    if (routed.isInDoubt && answer.kind === "written") return this.#onCallAnswered(routed, answer);
+    if (!routed.isInDoubt && routed.call.kind === "write" && routed.numbers !== undefined) {
+      this.#session.unnumber(routed.call, routed.numbers);
+      routed.numbers = undefined;
+      routed.isRepeatable = false;
+    }
+    this.#unqueue(routed);
+    this.#queue(routed);
   }
 
   #onCallAnswered(routed: RoutedCall, answer: FromNode): void {
@@ -280,6 +308,7 @@ export class Router implements LinkUser {
   }
 
   onLinkLost(error: EngineError): void {
+    this.#isTokenRefused = false;
     for (const routed of this.#sent) {
       routed.isInDoubt = true;
       if (routed.isRepeatable) this.#unqueue(routed);
@@ -289,6 +318,8 @@ export class Router implements LinkUser {
   }
 
   onLink(link: MemberLink, isRestored: boolean): void {
+    if (link.user !== this.#user) this.#session.forget();
+    this.#user = link.user;
     if (isRestored) {
       // The numbers mean nothing in the restored log, and may even be those of another client.
       this.#session.forget();
@@ -302,8 +333,19 @@ export class Router implements LinkUser {
   }
 
   onNoChange(): void {
-    if (this.#choice.link === undefined) this.#listener.onUnreachable(this.#choice.problem);
-    else this.#pump();
+    const { link, problem } = this.#choice;
+    if (link !== undefined) return this.#pump();
+    if (problem.code === "UNAUTHENTICATED") this.#failAll(problem);
+    this.#listener.onUnreachable(problem);
+  }
+
+  /** Ends all calls and watches. Waiting does not mend credentials that are refused. */
+  #failAll(error: EngineError): void {
+    const watches = [...this.#watches.keys()];
+    this.#watches.clear();
+    for (const routed of this.#calls.values()) this.#fail(routed, error);
+    for (const call of watches) this.#listener.onAnswer({ kind: "failed", call, error: toWire(error) });
+    this.#pump();
   }
 
   #armTimer(): void {

@@ -154,6 +154,11 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
   ],
   leases: [["root", { leases: true }]],
   members: [["any user", { members: true }]],
+  accounts: [
+    ["any user", { accounts: "none" }],
+    ["root", { accounts: "users" }, reveals],
+    ["root", { accounts: "roles" }, reveals],
+  ],
   inspect: [["any user", { inspect: true }]],
   hash: [["root", { hash: 0 }]],
   backup: [["root", { backup: 0 }]],

@@ -172,6 +172,7 @@ export const RPC_CASES: Cases = {
   "ClusterManagementService.FinishUpgrade": [["root", {}]],
   "ClusterManagementService.ChangeMember": [["root", { change: "remove", id: STRANGER }, noMember]],
 
+  "Remote.History": [["read", { key }, reveals]],
   "Health.Check": [["nothing", {}]],
   "Health.Watch": [["nothing", {}]],
   "ServerReflection.ServerReflectionInfo": [["any user", { list_services: "*" }]],

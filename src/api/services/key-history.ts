@@ -1,0 +1,91 @@
+/**
+ * Answers the call History: the versions of one key, with their authors. A watch from the past finds
+ * them, so deletions are among them. The caller learns only the authors of this key's revisions.
+ */
+import type { KeyValue } from "../../client/kv.ts";
+import { EngineError } from "../../errors.ts";
+import { REQUEST_TIMEOUT_MS, type Backend } from "../backend.ts";
+import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
+
+/** A page ends when it has so many versions, or so many bytes of values. */
+const PAGE_VERSIONS_MAX = 1_000;
+const PAGE_BYTES_MAX: number = 256 << 10;
+/** The numbers of the kinds on the wire, by the cause of a deletion. */
+const KINDS = { put: 0, request: 1, expiry: 2, revocation: 3 } as const;
+
+interface Version {
+  readonly revision: number;
+  readonly kind: number;
+  readonly value?: Uint8Array;
+}
+
+interface Page {
+  readonly versions: Version[];
+  /** The revision at which the next page begins, or 0. */
+  readonly next: number;
+}
+
+const putOf = ({ modRevision: revision, value }: KeyValue): Version => ({ revision, kind: KINDS.put, value });
+
+/** Resolves with one page. Rejects with COMPACTED if history is compacted beyond `from_revision`. */
+export async function readKeyHistory(
+  { client, internals }: Backend,
+  { key, from_revision: from, to_revision: until }: ProtoMessage<"d_engine.remote.HistoryRequest">,
+): Promise<MessageInit<"d_engine.remote.HistoryResponse">> {
+  const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  await internals.gate.catchUp();
+  const newest = internals.reads.revision();
+  const to = until === 0 ? newest : Math.min(until, newest);
+  const { versions, next } = await (from === 0 ? firstPage(client, key, to, signal) : page(client, key, { from, to }, signal));
+  const revisions = versions.map(({ revision }) => revision);
+  const { authors } = await internals.context.calls.authors(revisions, REQUEST_TIMEOUT_MS).reply;
+  return { versions: versions.map((version, at) => ({ ...version, author: authors[at] })), next_revision: next, to_revision: to };
+}
+
+/** Begins with the version that the key had when history begins. That may be older than history. */
+async function firstPage(client: Backend["client"], key: Uint8Array, to: number, signal: AbortSignal): Promise<Page> {
+  // Each round begins at a later revision, and the signal ends the rounds.
+  for (let from = 1; ;) {
+    try {
+      const oldest = await client.get(key, { revision: from, signal });
+      const { versions, next } = await page(client, key, { from, to }, signal);
+      return { versions: oldest === undefined || oldest.modRevision >= from ? versions : [putOf(oldest), ...versions], next };
+    } catch (error) {
+      if (!EngineError.is(error, "COMPACTED") || error.details.compactRevision <= from) throw error;
+      from = error.details.compactRevision;
+    }
+  }
+}
+
+async function page(
+  client: Backend["client"],
+  key: Uint8Array,
+  { from, to }: { readonly from: number; readonly to: number },
+  signal: AbortSignal,
+): Promise<Page> {
+  const versions: Version[] = [];
+  if (from > to) return { versions, next: 0 };
+  const watch = client.watch(key, { fromRevision: from, signal });
+  try {
+    let bytes = 0;
+    await watch.ready();
+    // The progress tells that the watch has passed `to`. The loop below gets any error.
+    watch.requestProgress().catch(() => {});
+    for await (const batch of watch) {
+      if (batch.kind === "events" && batch.revision <= to) {
+        for (const event of batch.events) {
+          versions.push(
+            event.kind === "put" ? putOf(event.kv) : { revision: batch.revision, kind: KINDS[event.cause ?? "request"] },
+          );
+          if (event.kind === "put") bytes += event.kv.value.length;
+        }
+      }
+      if (batch.revision >= to) return { versions, next: 0 };
+      if (versions.length >= PAGE_VERSIONS_MAX || bytes >= PAGE_BYTES_MAX) return { versions, next: batch.revision + 1 };
+      if (batch.kind === "progress") watch.requestProgress().catch(() => {});
+    }
+    throw new EngineError("CLOSED", "the engine is closed", {});
+  } finally {
+    await watch.close();
+  }
+}

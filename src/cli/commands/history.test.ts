@@ -1,0 +1,52 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { APP_LOGIN, startServedWithUsers } from "../../remote/test/users.ts";
+import { EXIT } from "../exit.ts";
+import { askerOf } from "../test/auth-commands.ts";
+
+const APP = `${APP_LOGIN.username}:${APP_LOGIN.password}`;
+
+test("history shows each version of a key with its author, to those who may read the key", async (context) => {
+  const { address, engine } = await startServedWithUsers(context, { prefix: "app/" });
+  const [app, root] = [askerOf(address, APP), askerOf(address, "root:right")];
+  await app.fails("history app/k", EXIT.no, /^$/);
+  await app.says("put app/k one", "revision 2\n");
+  await root.says("put other v", "revision 3\n");
+  await root.says("del app/k", "1\n");
+  const lease = await engine.lease({ ttlMs: 60_000, keepAlive: false });
+  await engine.put("app/k", "two\n9  put  root  forged", { lease });
+  await app.says(`lease revoke ${lease.id}`, "revision 6\n");
+  await app.says("put app/k", "revision 7\n", { stdin: Uint8Array.of(255) });
+  const rows = [
+    "revision  kind        author  value",
+    "7         put         app     0xff",
+    "6         revocation  app",
+    '5         put         -       "two\\n9  put  root  forged"',
+    "4         delete      root",
+    "2         put         app     one",
+  ];
+  await app.says("history app/k", `${rows.join("\n")}\n`);
+  const oldest = '{"revision":2,"kind":"put","value":"one","author":"app"},{"revision":4,"kind":"delete","author":"root"}';
+  await app.says("history app/k --order ascend --limit 2 -o json", `{"versions":[${oldest}],"more":true}\n`);
+  await app.fails("history other", EXIT.refused, /permission denied/);
+  await askerOf(address).fails("history app/k", EXIT.refused, /log in with --user/);
+
+  await root.says("compact 7", /7/);
+  await app.says("history app/k", /value\n7 +put +app +0xff\n$/);
+  await root.says("history other", /value\n3 +put +root +v\n$/);
+});
+
+test("history reads many and large versions in pages, and misses none", async (context) => {
+  const { address, engine } = await startServedWithUsers(context, { prefix: "app/" });
+  const values = Array.from({ length: 2_500 }, (_, at) => String(at).repeat(at % 500 === 0 ? 100_000 : 1));
+  await Promise.all(values.map((value) => engine.put("app/k", value)));
+  await engine.put("app/later", "");
+  const valuesOf = async (options: string): Promise<unknown> => {
+    const { stdout } = await askerOf(address, APP).ask(`history app/k -o json ${options}`);
+    return (JSON.parse(stdout) as { readonly versions: readonly { readonly value: string }[] }).versions.map(
+      ({ value }) => value,
+    );
+  };
+  assert.deepEqual(await valuesOf("--order ascend --limit 0"), values);
+  assert.deepEqual(await valuesOf("--order descend"), values.slice(-100).toReversed());
+});

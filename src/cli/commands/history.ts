@@ -1,0 +1,94 @@
+import type { ProtoMessage } from "../../api/schema/messages.ts";
+import { encodeText } from "../../host/text.ts";
+import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+import { printAnswer, type ProgramCommand } from "../command.ts";
+import { EXIT, ExitError, usageError } from "../exit.ts";
+import { jsonBytes, shown, table } from "../output.ts";
+import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+
+type Version = ProtoMessage<"d_engine.remote.Version">;
+
+const LIMIT = 100;
+/** The place in this list is the number on the wire. */
+const KINDS = ["put", "delete", "expiry", "revocation"];
+
+export const history: ProgramCommand = {
+  spec: {
+    name: "history",
+    summary:
+      "Shows the versions of KEY that history still holds, and who has written each. If there are none, it ends with code 1.",
+    words: [{ name: "key" }],
+    options: [
+      { name: "limit", kind: "number", help: `Shows at most this many. 0 means all. Default: ${LIMIT}` },
+      {
+        name: "order",
+        kind: "text",
+        choices: ["descend", "ascend"],
+        help: "Begins with the newest or the oldest. Default: descend",
+      },
+      ...ASKING_OPTIONS,
+    ],
+    notes: [
+      "The kind is put, delete, expiry (its time was over) or revocation (its lease was revoked). The author is - if no user has written it:",
+      "auth was off, or the application that embeds the engine did. Old authors are forgotten. An etcd does not have this command.",
+    ],
+  },
+  run: (line, world) => {
+    const key = line.word("key");
+    const limit = line.number("limit") ?? LIMIT;
+    if (key === "") throw usageError("an empty KEY does not exist");
+    if (limit < 0) throw usageError("--limit cannot be negative");
+    return withRemote(line, world, async (remote) => {
+      const { versions, more } = await readVersions(
+        remote,
+        key,
+        limit || Number.POSITIVE_INFINITY,
+        line.text("order") === "ascend",
+      );
+      const json = versions.map(({ revision, kind, value, author }) => ({
+        revision,
+        kind: KINDS[kind],
+        ...(kind === 0 ? { value: jsonBytes(value) } : {}),
+        ...(author === "" ? {} : { author }),
+      }));
+      const rows = versions.map(({ revision, kind, value, author }) => [
+        String(revision),
+        KINDS[kind] ?? "",
+        oneLine(author || "-"),
+        oneLine(shown(value)),
+      ]);
+      const text = rows.length === 0 ? "" : table([["revision", "kind", "author", "value"], ...rows]);
+      await printAnswer(line, world, { versions: json, more }, text);
+      if (more) world.say(`there are more than these ${limit}: --limit 0 shows all`);
+      return versions.length === 0 ? EXIT.no : EXIT.done;
+    });
+  },
+};
+
+/** Quotes a text that has several lines. Otherwise a value could pose as a version of somebody else. */
+const oneLine = (text: string): string => (/[\n\r]/.test(text) ? JSON.stringify(text) : text);
+
+async function readVersions(
+  remote: Remote,
+  key: string,
+  limit: number,
+  isOldestFirst: boolean,
+): Promise<{ readonly versions: readonly Version[]; readonly more: boolean }> {
+  const versions: Version[] = [];
+  let more = false;
+  let bounds = { from_revision: 0, to_revision: 0 };
+  do {
+    const page = await remote.call("d_engine.remote.Remote", "History", { key: encodeText(key), ...bounds }).catch(explain);
+    bounds = { from_revision: page.next_revision, to_revision: page.to_revision };
+    versions.push(...page.versions);
+    const excess = Math.max(0, versions.length - limit);
+    versions.splice(isOldestFirst ? limit : 0, excess);
+    more ||= excess > 0;
+  } while (bounds.from_revision !== 0 && !(more && isOldestFirst));
+  return { versions: isOldestFirst ? versions : versions.toReversed(), more };
+}
+
+function explain(error: unknown): never {
+  if (!RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
+  throw new ExitError(EXIT.refused, "this server does not tell the history of a key: try watch KEY --rev REVISION");
+}

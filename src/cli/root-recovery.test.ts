@@ -1,0 +1,45 @@
+/** Tests which files a server takes as a proof of access to its disk. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { chmodSync, chownSync, linkSync, readdirSync, renameSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { leaveRecoveryRequest, takeRecoveryRequest } from "./root-recovery.ts";
+import { temporaryDirectory } from "./test/processes.ts";
+
+const hash = `$2a$04$${"a".repeat(53)}`;
+
+test("a request of auth recover counts once, and only if it is a fresh file of the server's user alone", async (context) => {
+  const directory = temporaryDirectory(context);
+  const file = path.join(directory, "auth-recovery.request");
+  const elsewhere = (): string => path.join(temporaryDirectory(context), "file");
+  writeFileSync(path.join(directory, "identity"), "");
+  await leaveRecoveryRequest(directory, { hash, id: "1" });
+  assert.deepEqual(await takeRecoveryRequest(directory), { hash, id: "1" });
+  assert.equal(await takeRecoveryRequest(directory), undefined);
+  const moveAndLink = (target = elsewhere()): void => {
+    renameSync(file, target);
+    symlinkSync(target, file);
+  };
+  const replaceByPipe = (): void => {
+    rmSync(file);
+    execFileSync("mkfifo", ["-m", "600", file]);
+  };
+  const flaws: [() => void, RegExp][] = [
+    [() => chmodSync(file, 0o620), /others than its owner/],
+    [() => utimesSync(file, 0, Date.now() / 1_000 - 3_700), /older than an hour/],
+    [() => writeFileSync(file, '{"hash":"plain"}'), /no hash/],
+    [() => writeFileSync(file, " ".repeat(2_000)), /no small, plain file/],
+    [() => linkSync(file, elsewhere()), /no small, plain file/],
+    [replaceByPipe, /no small, plain file/],
+    [moveAndLink, /ELOOP/],
+  ];
+  // Only the system's root can give a file away.
+  if (process.geteuid?.() === 0) flaws.push([() => chownSync(file, 1, 1), /belongs to the user 1/]);
+  for (const [spoil, reason] of flaws) {
+    await leaveRecoveryRequest(directory, { hash });
+    spoil();
+    await assert.rejects(takeRecoveryRequest(directory), reason);
+    assert.deepEqual(readdirSync(directory), ["identity"]);
+  }
+});

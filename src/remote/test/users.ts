@@ -1,0 +1,24 @@
+/** Starts a server in this process whose auth is on, for the tests of connect(). */
+import { AuthCalls } from "../../client/auth/auth-calls.ts";
+import { hashPassword } from "../../client/auth/passwords.ts";
+import { internalsOf } from "../../client/opening/engine-internals.ts";
+import type { Auth, Target } from "../../index.ts";
+import type { ServeOptions } from "../../server/index.ts";
+import { startServed, type Ending } from "../../server/test/wire.ts";
+
+export const ROOT_LOGIN = { username: "root", password: "right" } as const;
+export const APP_LOGIN = { username: "app", password: "right" } as const;
+
+/** The user "app" has the role "app", which may read and write `target`. `auth` hashes at the lowest cost. */
+export async function startServedWithUsers(
+  context: Ending,
+  target: Target,
+  options: ServeOptions = {},
+): Promise<Awaited<ReturnType<typeof startServed>> & { readonly auth: Auth }> {
+  const served = await startServed(context, { ...options, auth: { bcryptCost: 4, ...options.auth } }, { thread: "inline" });
+  const auth = new AuthCalls(internalsOf(served.engine)!.context, (password) => hashPassword(password, 4));
+  await auth.addRole({ name: "app", permissions: [{ access: "readwrite", target }] });
+  for (const { username: name, password } of [ROOT_LOGIN, APP_LOGIN]) await auth.addUser({ name, password, roles: [name] });
+  await auth.enable();
+  return { ...served, auth };
+}
