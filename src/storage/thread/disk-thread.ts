@@ -7,6 +7,7 @@ import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import type { DataDirectoryLock } from "../data-directory-lock.ts";
+import { createChannelMemory, RequestSender, unpackReply, type DiskMessage, type PackedReply } from "./disk-channel.ts";
 import type { DiskPort, DiskReply, DiskRequest } from "./disk-protocol.ts";
 import { DiskQueue, LOOK_MS } from "./disk-queue.ts";
 import type { DiskServer } from "./disk-server.ts";
@@ -35,8 +36,8 @@ export async function openDiskThread(
   const { directory, unsafeNoFsync, waitForDirMs = 0, segmentBytes, store, workerUrl } = options;
   const file = workerUrl === undefined ? diskThreadFile() : new URL(workerUrl);
   checkThreadFile(file);
-  const bell = new Int32Array(new SharedArrayBuffer(4));
-  const workerData: DiskWorkerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, bell, store };
+  const memory = createChannelMemory();
+  const workerData: DiskWorkerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, memory, store };
   // The thread gets neither the application's loaders and agents nor its environment.
   const worker = new Worker(file, {
     workerData,
@@ -53,7 +54,7 @@ export async function openDiskThread(
       worker.off("error", onEarlyError);
       worker.off("exit", onEarlyExit);
       if (greeting.kind === "ready") {
-        resolve(new ThreadPort(worker, { directory, bell }));
+        resolve(new ThreadPort(worker, { directory, memory }));
         return;
       }
       worker.on("error", () => {});
@@ -64,20 +65,20 @@ export async function openDiskThread(
 
 class ThreadPort implements DiskPort {
   readonly #worker: Worker;
-  readonly #bell: Int32Array;
+  readonly #sender: RequestSender;
   readonly #exited: Promise<void>;
   #callback: ((reply: DiskReply) => void) | undefined;
   #closing: Promise<void> | undefined;
   #hasExited = false;
 
-  constructor(worker: Worker, options: { readonly directory: string; readonly bell: Int32Array }) {
+  constructor(worker: Worker, options: { readonly directory: string; readonly memory: SharedArrayBuffer }) {
     this.#worker = worker;
-    this.#bell = options.bell;
+    this.#sender = new RequestSender(options.memory, (message) => worker.postMessage(message, handedOver(message)));
     let cause: Error | undefined;
     worker.on("error", (error: Error) => {
       cause = error;
     });
-    worker.on("message", (reply: DiskReply) => this.#callback?.(reply));
+    worker.on("message", (reply: PackedReply) => this.#callback?.(unpackReply(reply)));
     this.#exited = new Promise((resolve) => {
       worker.once("exit", () => {
         this.#hasExited = true;
@@ -93,10 +94,7 @@ class ThreadPort implements DiskPort {
   }
 
   post(request: DiskRequest): void {
-    if (this.#hasExited) return;
-    this.#worker.postMessage(request, handedOver(request));
-    Atomics.add(this.#bell, 0, 1);
-    Atomics.notify(this.#bell, 0);
+    if (!this.#hasExited) this.#sender.send(request);
   }
 
   close(): Promise<void> {
@@ -128,8 +126,8 @@ class ThreadPort implements DiskPort {
 }
 
 /** Returns the buffers that are handed over to the thread instead of copied. */
-function handedOver(request: DiskRequest): ArrayBuffer[] {
-  return request.kind === "readStore" && request.into !== undefined ? [request.into.buffer as ArrayBuffer] : [];
+function handedOver(request: DiskMessage): ArrayBuffer[] {
+  return request?.kind === "readStore" && request.into !== undefined ? [request.into.buffer as ArrayBuffer] : [];
 }
 
 function threadEnded(directory: string, cause: Error | undefined): EngineError<"DISK_FAILED"> {

@@ -4,13 +4,14 @@
  * application's calls in libuv's thread pool, and a slow disk blocks only this thread. The thread
  * also holds the lock of the data directory.
  *
- * While requests keep coming, the thread waits for a counter in shared memory (the bell), because
- * that wakes it sooner than a message. After a short time without requests, it returns to its event
- * loop. There it can answer other processes that find the directory locked.
+ * While requests keep coming, the thread waits for the bell of its channel (disk-channel.ts). After
+ * a short time without requests, it returns to its event loop. There it can answer other processes
+ * that find the directory locked.
  */
 import { parentPort, receiveMessageOnPort, workerData, type Transferable } from "node:worker_threads";
 import { EngineError, assertInvariant, toWire, type WireError } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { packReply, RequestReceiver, type DiskMessage } from "./disk-channel.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
 import { DiskQueue, LOOK_MS } from "./disk-queue.ts";
 import { openDiskServer, type DiskOptions } from "./open-disk-server.ts";
@@ -19,8 +20,8 @@ import { checkThreadVersion } from "../../thread-files.ts";
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */
   readonly version: string;
-  /** Counts the requests that were sent. */
-  readonly bell: Int32Array;
+  /** The memory of the channel on which requests come. */
+  readonly memory: SharedArrayBuffer;
 }
 
 /** The first message of the thread. It says whether the directory could be locked. */
@@ -38,13 +39,17 @@ const BUSY_MS_MAX = 100;
 const PATIENCE_MS = 60_000;
 /** After this time without requests, the thread does work for which nobody waits. */
 const IDLE_MS = 2;
+/**
+ * If there was no such work and only appends have come since, the thread looks for it again after
+ * this time. Otherwise each write of a quiet node would wake the thread twice.
+ */
+const IDLE_AGAIN_MS = 50;
 
 // If this rejects, the thread ends with that error.
 if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);
 
 async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData): Promise<void> {
   const fileSystem = createNodeFileSystem({ sync: !data.unsafeNoFsync, patienceMs: PATIENCE_MS });
-  const { bell } = data;
   let opened: Awaited<ReturnType<typeof openDiskServer>>;
   try {
     checkThreadVersion(data.version);
@@ -55,38 +60,43 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
     return;
   }
   const { server, lock } = opened;
-  const answer = (reply: DiskReply): void => port.postMessage(reply, transferable(reply.value));
+  const answer = (reply: DiskReply): void => port.postMessage(packReply(reply), transferable(reply.value));
   const queue = new DiskQueue(server, answer, () => {
     if (!scheduled) run();
   });
   let closed = false;
   let scheduled = false;
+  let idleWorkAt = 0;
 
-  const push = (request: DiskRequest): void => {
-    queue.push(request);
-    closed ||= request.kind === "close";
-  };
+  const requests = new RequestReceiver({
+    memory: data.memory,
+    nextMessage: () => receiveMessageOnPort(port)!.message as DiskMessage,
+    onRequest: (request: DiskRequest) => {
+      queue.push(request);
+      if (request.kind !== "append") idleWorkAt = 0;
+      closed ||= request.kind === "close";
+    },
+  });
   const run = (): void => {
     scheduled = false;
     const until = performance.now() + BUSY_MS_MAX;
     for (let idle = false; ;) {
-      const seen = Atomics.load(bell, 0);
-      for (let got = receiveMessageOnPort(port); got !== undefined; got = receiveMessageOnPort(port))
-        push(got.message as DiskRequest);
+      requests.receive();
       if (queue.runOne()) {
         idle = false;
       } else if (queue.isWaiting) {
         // A user's own store needs the event loop to go on. The next message wakes this loop again.
-        return;
+        if (requests.leave()) return;
       } else if (closed) {
         lock.release();
         port.close();
         return;
       } else if (!idle) {
-        idle = Atomics.wait(bell, 0, seen, IDLE_MS) === "timed-out";
+        idle = !requests.wait(Math.max(IDLE_MS, idleWorkAt - performance.now()));
       } else if (!queue.runIdle()) {
         queue.tellSize();
-        if (Atomics.wait(bell, 0, seen, BELL_WAIT_MS) === "timed-out") return;
+        idleWorkAt = performance.now() + IDLE_AGAIN_MS;
+        if (!requests.wait(BELL_WAIT_MS) && requests.leave()) return;
       }
       if (performance.now() > until) {
         scheduled = true;
@@ -98,8 +108,8 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
   setInterval(() => {
     if (!closed && !scheduled && !queue.isWaiting) queue.runIdle();
   }, LOOK_MS).unref();
-  port.on("message", (request: DiskRequest) => {
-    push(request);
+  port.on("message", (message: DiskMessage) => {
+    requests.onMessage(message);
     if (!scheduled) run();
   });
   port.postMessage({ kind: "ready" } satisfies DiskWorkerGreeting);

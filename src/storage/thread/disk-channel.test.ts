@@ -1,0 +1,121 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { test } from "node:test";
+import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
+import fc from "fast-check";
+import { createChannelMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./disk-channel.ts";
+import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
+
+/** Each buffer is full of its own number, so that the wrong one shows. */
+const buffers: Uint8Array[] = [1, 2, 3].map((number) => new Uint8Array(new SharedArrayBuffer(64)).fill(number));
+buffers.push(new Uint8Array(64).fill(4));
+
+function connect() {
+  const { port1, port2 } = new MessageChannel();
+  const memory = createChannelMemory();
+  const received: DiskRequest[] = [];
+  const messages: DiskMessage[] = [];
+  const sender = new RequestSender(memory, (message) => {
+    messages.push(message);
+    port1.postMessage(message);
+  });
+  const receiver = new RequestReceiver({
+    memory,
+    nextMessage: () => receiveMessageOnPort(port2)!.message as DiskMessage,
+    onRequest: (request) => received.push(request),
+  });
+  /** Does what the event loop does with one message. Returns false if there is none. */
+  const deliver = (): boolean => {
+    const got = receiveMessageOnPort(port2);
+    if (got !== undefined) receiver.onMessage(got.message as DiskMessage);
+    return got !== undefined;
+  };
+  return { sender, receiver, received, messages, deliver, close: () => port1.close() };
+}
+
+test("requests arrive once and in order, whether the thread is at the bell or in its event loop", () => {
+  const step = fc.oneof(
+    {
+      weight: 4,
+      arbitrary: fc.record({ buffer: fc.constantFrom(0, 0, 0, 1, 1, 2, 3), from: fc.constantFrom(0, 0, 0, 8), to: fc.nat(64) }),
+    },
+    { weight: 1, arbitrary: fc.constantFrom("other", "receive", "leave", "deliver") },
+  );
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 80, size: "max" }), (steps) => {
+      const { sender, receiver, received, deliver, close } = connect();
+      const sent: DiskRequest[] = [];
+      let isAway = true;
+      for (const each of steps) {
+        const id = 2 ** 40 + sent.length;
+        if (each === "deliver") deliver();
+        else if (each === "leave" && !isAway) while (!(isAway = receiver.leave())) receiver.receive();
+        else if (each === "receive" || each === "leave") {
+          receiver.receive();
+          isAway = false;
+        } else {
+          if (each === "other") sent.push({ id, kind: "makeRoom" });
+          else sent.push({ id, kind: "append", records: buffers[each.buffer]!.subarray(each.from, each.to) });
+          sender.send(sent.at(-1)!);
+        }
+      }
+      // A thread that has left hears only of messages.
+      if (isAway) while (deliver());
+      else receiver.receive();
+      close();
+      assert.deepEqual(received, sent);
+    }),
+    { numRuns: 300 },
+  );
+});
+
+test("appends from a known buffer need no message while the thread is at the bell", () => {
+  const { sender, receiver, received, messages, close } = connect();
+  for (let id = 1; id <= 100; id++) {
+    sender.send({ id, kind: "append", records: buffers[id % 2]!.subarray(0, 40) });
+    receiver.receive();
+  }
+  close();
+  assert.equal(received.length, 100);
+  assert.equal(messages.length, 2);
+});
+
+test("a thread that leaves the bell after each request misses none", async () => {
+  const memory = createChannelMemory();
+  const program = `
+    const { parentPort, receiveMessageOnPort, workerData } = require("node:worker_threads");
+    import(workerData.url).then(({ RequestReceiver }) => {
+      const receiver = new RequestReceiver({
+        memory: workerData.memory,
+        nextMessage: () => receiveMessageOnPort(parentPort).message,
+        onRequest: ({ id }) => parentPort.postMessage(id),
+      });
+      parentPort.on("message", (message) => {
+        receiver.onMessage(message);
+        do receiver.receive();
+        while (!receiver.leave());
+      });
+    });`;
+  const worker = new Worker(program, { eval: true, workerData: { memory, url: import.meta.resolve("./disk-channel.js") } });
+  const sender = new RequestSender(memory, (message) => worker.postMessage(message));
+  try {
+    for (let id = 1; id <= 1_000; id++) {
+      sender.send({ id, kind: "append", records: buffers[0]! });
+      assert.deepEqual(await once(worker, "message", { signal: AbortSignal.timeout(20_000) }), [id]);
+    }
+  } finally {
+    await worker.terminate();
+  }
+});
+
+test("a reply is the same after it was packed", () => {
+  const times = { syncs: 5, syncMs: 6.5, commits: 7, commitMs: 8.5 };
+  const gauges = { firstIndex: 1, logBytes: 2, diskBytes: 2 ** 40, syncMs: 0.25, times, full: true, reserveBytes: 9 };
+  const replies: DiskReply[] = [
+    { id: 11 },
+    { id: 12, gauges },
+    { id: 0, gauges: { ...gauges, full: false } },
+    { id: 13, value: 0, gauges },
+  ];
+  for (const reply of replies) assert.deepEqual(unpackReply(structuredClone(packReply(reply))), reply);
+});

@@ -1,0 +1,209 @@
+/**
+ * Carries requests to the disk thread, in their order, and its replies back.
+ *
+ * A message between threads is slow, because its objects are taken apart and built again. Almost
+ * all requests are appends, whose records lie in shared memory already. So an append is only noted
+ * in a ring of slots in shared memory. All other requests are messages. Request number n has slot
+ * n modulo SLOTS. If that slot is empty, the request is the next message.
+ *
+ * The number of requests so far is the bell. The disk thread waits for it while requests keep
+ * coming, because that wakes it sooner than a message. While the thread is in its event loop, only
+ * a message wakes it. Then an empty message follows each slot:
+ *
+ *   1. The thread says that it leaves the bell, and then looks at the bell once more.
+ *   2. The sender rings the bell, and then looks whether the thread has left.
+ *
+ * Atomic operations have one order, so at least one of the two sees what the other has done.
+ */
+import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
+
+/** A storage has two appends with the disk at a time. If the ring is full, a message is sent. */
+const SLOTS = 8;
+/** A slot has the id of the request, the number of its buffer, and its length. 0 means empty. */
+const SLOT_NUMBERS = 3;
+/** Both ends remember the last buffers that came in messages, as many as the gatherer keeps. */
+const BUFFERS = 2;
+/** A larger buffer is not remembered, because that would keep its memory. */
+const BUFFER_BYTES_MAX: number = 4 << 20;
+
+/** The places of the counters. They wrap around after 2 ** 32 requests. */
+const BELL = 0;
+const TAKEN = 1;
+const IS_AT_BELL = 2;
+const COUNTERS = 4;
+
+/** A message to the disk thread. `null` only wakes it. */
+export type DiskMessage = DiskRequest | null;
+
+/** Makes the memory that the two ends of a channel share. */
+export function createChannelMemory(): SharedArrayBuffer {
+  return new SharedArrayBuffer(COUNTERS * 4 + SLOTS * SLOT_NUMBERS * 8);
+}
+
+/** The buffers that slots can name. Both ends see the same messages, so their lists are equal. */
+class KnownBuffers {
+  readonly buffers: ArrayBufferLike[] = [];
+  #next = 0;
+
+  learn(message: DiskMessage): void {
+    if (message?.kind !== "append") return;
+    const { buffer } = message.records;
+    if (!(buffer instanceof SharedArrayBuffer) || buffer.byteLength > BUFFER_BYTES_MAX) return;
+    this.buffers[this.#next] = buffer;
+    this.#next = (this.#next + 1) % BUFFERS;
+  }
+}
+
+/** The end of a channel in the node's thread. */
+export class RequestSender {
+  readonly #counters: Int32Array;
+  readonly #slots: Float64Array;
+  readonly #post: (message: DiskMessage) => void;
+  readonly #known = new KnownBuffers();
+  #sent = 0;
+
+  constructor(memory: SharedArrayBuffer, post: (message: DiskMessage) => void) {
+    this.#counters = new Int32Array(memory, 0, COUNTERS);
+    this.#slots = new Float64Array(memory, COUNTERS * 4);
+    this.#post = post;
+  }
+
+  send(request: DiskRequest): void {
+    if (!this.#fillSlot(request)) return this.#sendMessage(request);
+    this.#ring();
+    if (Atomics.load(this.#counters, IS_AT_BELL) === 0) this.#sendMessage(null);
+  }
+
+  /** Returns false if the request must be a message. */
+  #fillSlot(request: DiskRequest): boolean {
+    if (request.kind !== "append") return false;
+    const { records } = request;
+    const buffer = this.#known.buffers.indexOf(records.buffer);
+    if (buffer < 0 || records.byteOffset !== 0 || records.length === 0) return false;
+    if (((this.#sent - Atomics.load(this.#counters, TAKEN)) | 0) >= SLOTS) return false;
+    const at = slotOf(this.#sent);
+    this.#slots[at] = request.id;
+    this.#slots[at + 1] = buffer;
+    this.#slots[at + 2] = records.length;
+    return true;
+  }
+
+  #sendMessage(message: DiskMessage): void {
+    this.#post(message);
+    this.#known.learn(message);
+    this.#ring();
+  }
+
+  #ring(): void {
+    this.#sent = (this.#sent + 1) | 0;
+    Atomics.store(this.#counters, BELL, this.#sent);
+    Atomics.notify(this.#counters, BELL);
+  }
+}
+
+export interface ReceiverOptions {
+  readonly memory: SharedArrayBuffer;
+  /** Takes the next message from the port. It is called only if there is one. */
+  readonly nextMessage: () => DiskMessage;
+  /** Gets each request once, in the order in which they were sent. */
+  readonly onRequest: (request: DiskRequest) => void;
+}
+
+/** The end of a channel in the disk thread. */
+export class RequestReceiver {
+  readonly #counters: Int32Array;
+  readonly #slots: Float64Array;
+  readonly #options: ReceiverOptions;
+  readonly #known = new KnownBuffers();
+  #taken = 0;
+  /** The bell when receive() last looked at it. */
+  #seen = 0;
+
+  constructor(options: ReceiverOptions) {
+    this.#counters = new Int32Array(options.memory, 0, COUNTERS);
+    this.#slots = new Float64Array(options.memory, COUNTERS * 4);
+    this.#options = options;
+  }
+
+  /** Takes all requests that have come. From now on, the thread must look at the bell or leave(). */
+  receive(): void {
+    Atomics.store(this.#counters, IS_AT_BELL, 1);
+    this.#seen = Atomics.load(this.#counters, BELL);
+    // A message can arrive before its bell has rung. Then `#taken` is ahead by one.
+    while (((this.#seen - this.#taken) | 0) > 0) if (!this.#takeSlot()) this.#takeMessage(this.#options.nextMessage());
+  }
+
+  /** Takes a message that the event loop has delivered, after the slots that were filled before. */
+  onMessage(message: DiskMessage): void {
+    const rung = Atomics.load(this.#counters, BELL);
+    while (((rung - this.#taken) | 0) > 0 && this.#takeSlot());
+    this.#takeMessage(message);
+  }
+
+  /** Blocks until a request comes that receive() has not taken. Returns false if none came. */
+  wait(timeoutMs: number): boolean {
+    return Atomics.wait(this.#counters, BELL, this.#seen, timeoutMs) !== "timed-out";
+  }
+
+  /** Returns true if the thread may go to its event loop, and false if it must receive() again. */
+  leave(): boolean {
+    Atomics.store(this.#counters, IS_AT_BELL, 0);
+    return Atomics.load(this.#counters, BELL) === this.#seen;
+  }
+
+  #takeSlot(): boolean {
+    const slots = this.#slots;
+    const at = slotOf(this.#taken);
+    const bytes = slots[at + 2]!;
+    if (bytes === 0) return false;
+    const id = slots[at]!;
+    const records = new Uint8Array(this.#known.buffers[slots[at + 1]!]!, 0, bytes);
+    slots[at + 2] = 0;
+    this.#count();
+    this.#options.onRequest({ id, kind: "append", records });
+    return true;
+  }
+
+  #takeMessage(message: DiskMessage): void {
+    this.#known.learn(message);
+    this.#count();
+    if (message !== null) this.#options.onRequest(message);
+  }
+
+  #count(): void {
+    this.#taken = (this.#taken + 1) | 0;
+    Atomics.store(this.#counters, TAKEN, this.#taken);
+  }
+}
+
+function slotOf(request: number): number {
+  return (request & (SLOTS - 1)) * SLOT_NUMBERS;
+}
+
+/** A reply as it travels. One that has only gauges is a list of numbers, which is copied faster. */
+export type PackedReply = DiskReply | readonly number[];
+
+export function packReply(reply: DiskReply): PackedReply {
+  const { id, gauges } = reply;
+  if (gauges === undefined || reply.value !== undefined || reply.error !== undefined) return reply;
+  const { firstIndex, logBytes, diskBytes, syncMs, reserveBytes, full, times } = gauges;
+  const { syncs, syncMs: allSyncMs, commits, commitMs } = times;
+  return [id, firstIndex, logBytes, diskBytes, syncMs, reserveBytes, Number(full), syncs, allSyncMs, commits, commitMs];
+}
+
+export function unpackReply(packed: PackedReply): DiskReply {
+  if ("id" in packed) return packed;
+  const times = { syncs: packed[7]!, syncMs: packed[8]!, commits: packed[9]!, commitMs: packed[10]! };
+  return {
+    id: packed[0]!,
+    gauges: {
+      firstIndex: packed[1]!,
+      logBytes: packed[2]!,
+      diskBytes: packed[3]!,
+      syncMs: packed[4]!,
+      times,
+      full: packed[6] === 1,
+      reserveBytes: packed[5]!,
+    },
+  };
+}
