@@ -105,12 +105,24 @@ export function readBatchHeader(payload: Uint8Array): BatchHeader | undefined {
   const sequence = view.getFloat64(24, true);
   if (view.getUint8(0) !== BATCH_VERSION || !Number.isSafeInteger(sequence)) return undefined;
   return {
-    origin: hexOfWords(view.getUint32(8, true), view.getUint32(12, true)),
+    origin: originOf(view.getUint32(8, true), view.getUint32(12, true)),
     bootId: view.getUint32(16, true),
     sequence,
     commands: view.getUint32(4, true),
     session: readSession(view),
   };
+}
+
+/** Batches of one member mostly follow each other, and making its id takes longer than a put. */
+const lastOrigin = { high: 0, low: 0, id: hexOfWords(0, 0) };
+
+function originOf(high: number, low: number): MemberId {
+  if (high !== lastOrigin.high || low !== lastOrigin.low) {
+    lastOrigin.high = high;
+    lastOrigin.low = low;
+    lastOrigin.id = hexOfWords(high, low);
+  }
+  return lastOrigin.id;
 }
 
 function readSession(view: DataView): BatchSession | undefined {

@@ -137,7 +137,7 @@ export class ByteWriter {
     const needed = this.length + bytes;
     if (needed <= this.#buffer.length) return;
     const grown = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
-    grown.set(this.#buffer.subarray(0, this.length));
+    if (this.length > 0) grown.set(this.#buffer.subarray(0, this.length));
     this.#buffer = grown;
     this.#view = new DataView(grown.buffer);
   }

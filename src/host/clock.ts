@@ -33,6 +33,11 @@ export interface Timer {
   /** Cancels the timer. After a first call, or after the timer has run, this does nothing. */
   cancel(): void;
   /**
+   * Makes a timer that still waits run later: not earlier than `delayMs` from now. This costs less
+   * than a new timer. The method is absent if it would not.
+   */
+  postpone?(delayMs: number): void;
+  /**
    * Lets the process end although the timer waits. It is absent if a timer never keeps a process
    * running.
    */

@@ -98,7 +98,7 @@ class SleepTime {
 }
 
 class NodeTimer implements Timer {
-  readonly #dueMs: number;
+  #dueMs: number;
   readonly #run: () => void;
   #timeout: NodeJS.Timeout | undefined;
   #isUnref = false;
@@ -114,6 +114,10 @@ class NodeTimer implements Timer {
     this.#timeout = undefined;
   }
 
+  postpone(delayMs: number): void {
+    this.#dueMs = Math.max(this.#dueMs, monotonicMs() + delayMs);
+  }
+
   unref(): void {
     this.#isUnref = true;
     this.#timeout?.unref();
@@ -126,7 +130,7 @@ class NodeTimer implements Timer {
 
   readonly #onTimeout = (): void => {
     // The event loop counts whole milliseconds, so its timer may run up to one millisecond too
-    // early. This class must not.
+    // early. This class must not. The timer may also have been postponed.
     const leftMs = this.#dueMs - monotonicMs();
     if (leftMs > 0) {
       this.#arm(leftMs);

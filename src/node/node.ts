@@ -575,12 +575,16 @@ export class Node {
   }
 
   #takeEvents(raft: Raft, now: number): void {
+    if (this.#unreachable.length + this.#reachable.length > 0) this.#takeLinkEvents(raft, now);
+    this.#output.settle(raft);
+  }
+
+  #takeLinkEvents(raft: Raft, now: number): void {
     for (const peer of this.#unreachable.splice(0)) raft.onLinkBroken(peer);
     for (const peer of this.#reachable.splice(0)) {
       raft.onUnreachable(peer); // Messages on the old link may be lost. Raft asks the peer where it stands.
       this.#proposals.onLinkUp(peer, now);
     }
-    this.#output.settle(raft);
   }
 
   #onFrame({ from, bytes }: PeerFrame, now: number): void {

@@ -166,7 +166,10 @@ test("a body that is too short or too long is refused", () => {
   fc.assert(
     fc.property(messages, fc.nat(), (message, seed) => {
       const bytes = body(message);
-      assert.equal(decodeRaftMessage(bytes.subarray(0, seed % bytes.byteLength), ends), undefined);
+      const short = bytes.subarray(0, seed % bytes.byteLength);
+      // A heartbeat without its last field is one of feature level 1.
+      const isOfFirstLevel = message.kind === "Heartbeat" && short.byteLength === bytes.byteLength - 8;
+      assert.equal(decodeRaftMessage(short, ends)?.kind, isOfFirstLevel ? "Heartbeat" : undefined);
       assert.equal(decodeRaftMessage(new Uint8Array([...bytes, 0]), ends), undefined);
     }),
     { numRuns: 500 },

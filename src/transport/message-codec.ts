@@ -45,6 +45,13 @@ const FLAG_TRANSFER = 2;
 const FLAG_YES = 4;
 
 /**
+ * Fields are written here, and then copied. V8 keeps a short array inside its heap, but a view of
+ * it would force it out, which takes longer than all the rest.
+ */
+const scratchBytes = new Uint8Array(HEADER_BYTES + 4 * 8);
+const scratchView = new DataView(scratchBytes.buffer);
+
+/**
  * Returns the parts of the body in order. The fields are new bytes. The records of entries follow
  * without a copy. `featureLevel` is that of the cluster.
  */
@@ -87,8 +94,8 @@ export function encodeRaftMessage(message: Message, featureLevel: number = FEATU
 }
 
 function encodeFields(message: Message, flags: number, fields: number, a = 0, b = 0, c = 0, d = 0): Uint8Array {
-  const bytes = new Uint8Array(HEADER_BYTES + fields * 8);
-  const view = new DataView(bytes.buffer);
+  const bytes = scratchBytes;
+  const view = scratchView;
   bytes[0] = TYPES[message.kind];
   bytes[1] = MESSAGE_VERSION;
   bytes[2] = flags;
@@ -97,7 +104,7 @@ function encodeFields(message: Message, flags: number, fields: number, a = 0, b 
   if (fields > 1) view.setFloat64(24, b, true);
   if (fields > 2) view.setFloat64(32, c, true);
   if (fields > 3) view.setFloat64(40, d, true);
-  return bytes;
+  return bytes.slice(0, HEADER_BYTES + fields * 8);
 }
 
 /**

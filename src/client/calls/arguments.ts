@@ -12,7 +12,10 @@ import type { Key, KeyRange, LeaseId, Target, Value } from "../kv.ts";
 import type { Lease } from "../lease.ts";
 
 const EMPTY = new Uint8Array(0);
+const SHORT_KEY_MAX = 64;
 const keyScratch = Buffer.allocUnsafeSlow(4096);
+/** The views of `keyScratch` for short keys, by their length. Making one costs as much as packing a put. */
+const keyViews: (Uint8Array | undefined)[] = Array.from({ length: SHORT_KEY_MAX + 1 });
 const valueScratch = Buffer.allocUnsafeSlow(4096);
 
 /**
@@ -69,7 +72,7 @@ export const writtenKey: Uint8Array = keyScratch;
  * toKey() must do it.
  */
 export function writeKey(key: Key): number {
-  if (typeof key !== "string" || key.length > 64) return 0;
+  if (typeof key !== "string" || key.length > SHORT_KEY_MAX) return 0;
   for (let i = 0; i < key.length; i++) {
     const unit = key.charCodeAt(i);
     if (unit > 0x7f) return 0;
@@ -81,7 +84,7 @@ export function writeKey(key: Key): number {
 /** The result is valid until the next call of this function. */
 export function toKey(key: Key): Uint8Array {
   const written = writeKey(key);
-  if (written > 0) return keyScratch.subarray(0, written);
+  if (written > 0) return (keyViews[written] ??= keyScratch.subarray(0, written));
   // A text has at least as many bytes as UTF-16 units. So text that is too long can be refused
   // without encoding it.
   const bytes = typeof key === "string" && key.length > KEY_BYTES_MAX ? undefined : toTransientBytes(key, "key", keyScratch);

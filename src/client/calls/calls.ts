@@ -83,6 +83,8 @@ export class Calls extends CallSender {
   #reads: OpenReads | undefined;
   #batchCallsMax = Math.min(COMMANDS_MAX, READS_MAX);
   #batchBytesMax = BATCH_BYTES_MAX;
+  /** A batch begins with room for a little more than the last one had, so that it seldom grows. */
+  #capacityBytes = 0;
   #scheduled = false;
   #nextCall: CallId;
   #pending = 0;
@@ -122,7 +124,11 @@ export class Calls extends CallSender {
       writes.waiters.length >= this.#batchCallsMax
     ) {
       this.#closeWrites();
-      writes = { batch: new CommandBatch(4_096, this.#options.requestBytesMax, this.featureLevel), waiters: [], timeoutMs };
+      writes = {
+        batch: new CommandBatch(this.#capacityBytes, this.#options.requestBytesMax, this.featureLevel),
+        waiters: [],
+        timeoutMs,
+      };
       if (isUrgent) this.#urgentWrites = writes;
       else this.#writes = writes;
     }
@@ -372,7 +378,9 @@ export class Calls extends CallSender {
         forget(waiters);
       },
     });
-    this.#outbox.push({ kind: "write", call, record: batch.finish(), commands: waiters.length, timeoutMs, isUrgent });
+    const record = batch.finish();
+    this.#capacityBytes = Math.min(record.length + (record.length >>> 3), BATCH_BYTES_MAX + (BATCH_BYTES_MAX >>> 3));
+    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent });
   }
 
   #closeReads(): void {

@@ -186,17 +186,19 @@ export class Applier implements TurnPart {
       this.#term = entry.term;
       this.#options.onTerm(entry.term);
     }
-    const { header, ...asked } = readCommands(entry);
+    const { header, commands, count, session, callers, featureLevel } = readCommands(entry);
     const wanted = header !== undefined && this.#options.wants(header) ? header : undefined;
-    this.#state.begin(
-      {
-        index: entry.index,
-        term: entry.term,
-        clockMs: entry.clockMs,
-        ...asked,
-      },
-      wanted !== undefined,
-    );
+    const asked = {
+      index: entry.index,
+      term: entry.term,
+      clockMs: entry.clockMs,
+      commands,
+      count,
+      session,
+      callers,
+      featureLevel,
+    };
+    this.#state.begin(asked, wanted !== undefined);
     this.#current = { entry, wanted };
   }
 

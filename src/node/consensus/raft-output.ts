@@ -68,6 +68,7 @@ export class RaftOutput implements TurnPart {
    * waited for them.
    */
   settle(raft: Raft): void {
+    if (this.#persisted.length === 0) return;
     for (const { vote, last, messages } of this.#persisted.splice(0)) {
       if (vote !== undefined) raft.onVotePersisted(vote);
       if (last !== undefined) raft.onPersisted(last);
@@ -114,7 +115,7 @@ export class RaftOutput implements TurnPart {
     }
     // Messages that were held for earlier writes can wait for this write too, because it reaches
     // the disk no sooner than they do.
-    const messages = [...this.#heldMessages, ...messagesAfterPersist];
+    const messages = this.#heldMessages.length === 0 ? messagesAfterPersist : [...this.#heldMessages, ...messagesAfterPersist];
     this.#heldMessages = [];
     const last = entries.at(-1);
     this.#persisting++;

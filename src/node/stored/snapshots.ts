@@ -259,8 +259,9 @@ export class Snapshots implements TurnPart {
   }
 
   #stopSending(): void {
-    this.#waiting.clear();
-    this.#refused.clear();
+    // This runs in each turn of a follower, and clear() allocates even if there is nothing to clear.
+    if (this.#waiting.size > 0) this.#waiting.clear();
+    if (this.#refused.size > 0) this.#refused.clear();
     for (const sender of this.#senders.values()) sender.stop(false);
   }
 

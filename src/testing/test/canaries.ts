@@ -705,7 +705,7 @@ export const CANARIES: readonly Canary[] = [
         find: "readonly #options: ApplierOptions;",
         replace: "static #made = 0; readonly #known = 1 + (Applier.#made++ % 2); readonly #options: ApplierOptions;",
       },
-      { file: "node/consensus/applier.ts", find: "...asked,", replace: "...asked, featureLevel: this.#known," },
+      { file: "node/consensus/applier.ts", find: "begin(asked,", replace: "begin({ ...asked, featureLevel: this.#known }," },
     ],
     profile: RESTARTS,
     seedsMax: 5,

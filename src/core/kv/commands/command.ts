@@ -181,6 +181,7 @@ export interface PutCommandOptions {
 }
 
 const NOTHING = new Uint8Array(0);
+const NO_VIEW = new DataView(NOTHING.buffer);
 const NO_OPTIONS: PutCommandOptions = {};
 /** These bytes are used again for the amount of each increment. */
 const amountBytes = new Uint8Array(AMOUNT_BYTES);
@@ -219,8 +220,8 @@ export class CommandBatch {
     this.#requestBytesMax = Math.min(requestBytesMax, COMMAND_BYTES_MAX);
     this.#featureLevel = featureLevel;
     this.#capacityBytes = Math.max(capacityBytes, BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES);
-    this.#buffer = new Uint8Array(0);
-    this.#view = new DataView(this.#buffer.buffer);
+    this.#buffer = NOTHING;
+    this.#view = NO_VIEW;
   }
 
   /**
@@ -350,7 +351,7 @@ export class CommandBatch {
     if (this.#callers !== undefined) this.#appendCallers(this.#callers.finish(this.#commands));
     const record = 2 * this.#end > this.#buffer.length ? this.#buffer.subarray(0, this.#end) : this.#buffer.slice(0, this.#end);
     this.#capacityBytes = Math.min(1_048_576, Math.max(512, this.#end + (this.#end >>> 2)));
-    this.#buffer = new Uint8Array(0);
+    this.#buffer = NOTHING;
     this.#end = BATCH_PREFIX_BYTES;
     this.#commands = 0;
     return record;
@@ -427,7 +428,7 @@ export class CommandBatch {
     const needed = this.#end + bytes;
     if (needed <= this.#buffer.length) return;
     const grown = new Uint8Array(Math.max(needed, this.#buffer.length * 2, this.#capacityBytes));
-    grown.set(this.#buffer);
+    if (this.#buffer !== NOTHING) grown.set(this.#buffer);
     this.#buffer = grown;
     this.#view = new DataView(grown.buffer);
   }
@@ -474,7 +475,7 @@ export class CommandReader implements Shape {
   ttlMs = 0;
   lease: string | undefined = undefined;
   #bytes: Uint8Array = NOTHING;
-  #view: DataView = new DataView(NOTHING.buffer);
+  #view: DataView = NO_VIEW;
   #at = 0;
   #keyAt = 0;
   #featureLevel = 1;
@@ -489,7 +490,9 @@ export class CommandReader implements Shape {
 
   /** Releases the bytes. */
   close(): void {
-    this.open(NOTHING, this.#featureLevel);
+    this.#bytes = NOTHING;
+    this.#view = NO_VIEW;
+    this.#at = 0;
   }
 
   /**

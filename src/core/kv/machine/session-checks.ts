@@ -107,7 +107,7 @@ export class SessionApplying {
     // The first command of a batch has checked the session. The further ones need only their own
     // number checked.
     if (this.#isBatchBegun && table.isLast(batch.high, batch.low)) return table.beginNext(batch.sequence + place);
-    const verdict = table.begin({ ...batch, sequence: batch.sequence + place }, this.#clockMs);
+    const verdict = table.begin(place === 0 ? batch : { ...batch, sequence: batch.sequence + place }, this.#clockMs);
     this.#isBatchBegun = verdict !== SESSION_GONE && verdict !== SESSION_MALFORMED;
     return verdict;
   }

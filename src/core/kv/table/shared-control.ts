@@ -31,6 +31,8 @@ export class SharedControl {
   readonly words: Uint32Array = new Uint32Array(this.buffer);
   readonly #float: Float64Array = new Float64Array(1);
   readonly #halves: Uint32Array = new Uint32Array(this.#float.buffer);
+  /** What the slots hold. */
+  readonly #slots: Float64Array = new Float64Array(SHARED_SLOTS);
   #published = 0;
   #reclamations = 0;
   #sequence = 0;
@@ -53,6 +55,9 @@ export class SharedControl {
   /** Sets a number for the owner of the table, in a slot from 0 to SHARED_SLOTS - 2. */
   setShared(slot: number, value: number): void {
     assert(Number.isInteger(slot) && slot >= 0 && slot < SHARED_SLOTS - 1, "a shared slot exists");
+    // The node sets all slots in each turn, and few of them change.
+    if (this.#slots[slot] === value) return;
+    this.#slots[slot] = value;
     this.#float[0] = value;
     const at = CONTROL_SLOTS + 2 + slot * 2;
     this.#store(at, this.#halves[0]!, at + 1, this.#halves[1]!);

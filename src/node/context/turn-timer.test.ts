@@ -1,0 +1,25 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createNodeClock } from "../../host/node-clock.ts";
+import { TurnTimer } from "./turn-timer.ts";
+
+const clock = createNodeClock();
+
+/** Sets one timer to each of these delays in turn. Returns after how long it woke the node. */
+function wakesAfter(...delaysMs: readonly number[]): Promise<number> {
+  const now = clock.now();
+  return new Promise((resolve) => {
+    const timer = new TurnTimer(clock, () => resolve(clock.now() - now));
+    for (const delayMs of delaysMs) timer.set(now + delayMs, now);
+  });
+}
+
+test("a timer that was set to a later time does not wake the node before that", async () => {
+  for (const afterMs of await Promise.all([wakesAfter(30, 60, 120), wakesAfter(1, 120)]))
+    assert.ok(afterMs >= 120, `${afterMs} ms`);
+});
+
+test("a timer that was postponed can be set to an earlier time again", { timeout: 20_000 }, async () => {
+  const afterMs = await wakesAfter(30, 60_000, 50);
+  assert.ok(afterMs >= 50 && afterMs < 20_000, `${afterMs} ms`);
+});
