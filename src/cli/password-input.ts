@@ -1,5 +1,6 @@
 /** Reads passwords: without echo from a terminal, and otherwise one from each line of standard input. */
 import type { Readable } from "node:stream";
+import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
 import type { World } from "./command.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
@@ -24,7 +25,18 @@ export async function readPassword(world: World, question: string): Promise<stri
     return password;
   } finally {
     if (isTyped) stdin.setRawMode?.(false);
+    await stopReading(stdin);
   }
+}
+
+/**
+ * Node.js stops reading standard input at the event "pause". But a pipe begins again if it was paused
+ * while it gave data, and would keep the process alive until its writer ends. So the event is repeated.
+ */
+async function stopReading(stdin: Readable): Promise<void> {
+  await setImmediate();
+  stdin.emit("pause");
+  await setImmediate();
 }
 
 function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promise<string> {

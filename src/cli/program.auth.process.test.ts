@@ -98,6 +98,16 @@ for (const program of PROGRAMS) {
       assert.equal(typed.stdout.replaceAll("\r", ""), "password of alice:\napp/k\nthe value\n");
     });
 
+    await context.test("a command ends although the pipe of its password stays open, and can read on from it", async () => {
+      const login = ["--user", "alice", "--endpoints", address];
+      const [get, put] = ["get", "put"].map((name) => new Program(context, [name, "app/k", ...login]));
+      for (const each of [get, put]) each!.child.stdin?.write("wonder land\n");
+      assert.equal(await get!.ended, EXIT.done);
+      put!.child.stdin?.end("the value");
+      assert.equal(await put!.ended, EXIT.done);
+      await alice.says("get app/k -o json", /"value":"the value".*"version":2/);
+    });
+
     await context.test("a lock logs in again when its token has ended, and is lost with its right", async () => {
       const lock = startCommand(context, alice, "lock app/l --ttl 2");
       await lock.printed(/app\/l\//);
