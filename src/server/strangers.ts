@@ -1,0 +1,89 @@
+/**
+ * Bounds the connections on which nobody has shown a valid user, while auth is on. Without this,
+ * anybody could take all places for connections and keep them for ever.
+ *
+ * A stranger is asked to leave after a minute, in a way that costs it no call: with GOAWAY, or
+ * with "Connection: close" on its next answer. So probes and scrapers, which never log in, notice
+ * nothing. What is still open later is cut off. If there are too many, the oldest is cut off at
+ * once, so that a new client always gets its chance to log in.
+ */
+import type { Socket } from "node:net";
+import { peerOf, type CallPeer } from "../rpc/index.ts";
+
+/** How long a stranger may stay, from the beginning of its connection. */
+export interface StrangerTimes {
+  readonly askedMs: number;
+  readonly cutMs: number;
+  /** How often the times are checked. */
+  readonly checkMs: number;
+}
+
+/** An idle connection of HTTP/1.1 ends by itself between the two times. */
+const TIMES: StrangerTimes = { askedMs: 60_000, cutMs: 150_000, checkMs: 5_000 };
+
+interface Stranger {
+  readonly socket: Socket;
+  readonly sinceMs: number;
+  isAsked: boolean;
+}
+
+export interface StrangersOptions {
+  readonly countMax: number;
+  readonly isAuthEnabled: () => boolean;
+  /** Asks a client of HTTP/2 to use another connection. */
+  readonly askToLeave: (socket: Socket) => void;
+}
+
+/** The strangers of one front end. */
+export class Strangers {
+  readonly #options: StrangersOptions;
+  readonly #times: StrangerTimes;
+  /** The oldest comes first. */
+  readonly #strangers = new Map<CallPeer, Stranger>();
+  #timer: NodeJS.Timeout | undefined;
+
+  constructor(options: StrangersOptions, times: StrangerTimes = TIMES) {
+    this.#options = options;
+    this.#times = times;
+  }
+
+  /** Notes a new connection. */
+  add(socket: Socket): void {
+    if (!this.#options.isAuthEnabled()) return;
+    const peer = peerOf(socket);
+    this.#strangers.set(peer, { socket, sinceMs: performance.now(), isAsked: false });
+    socket.once("close", () => this.#strangers.delete(peer));
+    this.#timer ??= setInterval(() => this.#check(), this.#times.checkMs).unref();
+    if (this.#strangers.size > this.#options.countMax) this.#cut(this.#strangers.keys().next().value!);
+  }
+
+  /** Notes that a valid user has made a call on the connection of this peer. */
+  welcome(peer: CallPeer): void {
+    if (this.#strangers.size > 0) this.#strangers.delete(peer);
+  }
+
+  /** Tells whether the connection of this peer should end with its next answer. */
+  isAskedToLeave(peer: CallPeer): boolean {
+    return this.#strangers.get(peer)?.isAsked === true;
+  }
+
+  #check(): void {
+    if (!this.#options.isAuthEnabled()) this.#strangers.clear();
+    const nowMs = performance.now();
+    for (const [peer, stranger] of this.#strangers) {
+      const ageMs = nowMs - stranger.sinceMs;
+      if (ageMs < this.#times.askedMs) break;
+      if (!stranger.isAsked) this.#options.askToLeave(stranger.socket);
+      else if (ageMs >= this.#times.cutMs) this.#cut(peer);
+      stranger.isAsked = true;
+    }
+    if (this.#strangers.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+  }
+
+  #cut(peer: CallPeer): void {
+    this.#strangers.get(peer)?.socket.destroy();
+    this.#strangers.delete(peer);
+  }
+}
