@@ -22,6 +22,7 @@ import type { FeedEntry } from "../client/watches/feed-entry.ts";
 import { FeedMember, type WatchReader } from "../client/watches/feed-member.ts";
 import type { WatchFeed } from "../client/watches/feed.ts";
 import type { LocalWatches, WatchOrder } from "../client/watches/watches.ts";
+import type { CallPeer } from "../rpc/index.ts";
 import { AnswerRoom } from "./answer-room.ts";
 import { PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
 import { userContext, type UserCalls } from "../client/auth/user-calls.ts";
@@ -91,6 +92,8 @@ export class Backend {
   readonly node: BackendNode;
   readonly clock: Clock;
   readonly random: Random = createNodeRandom();
+  /** Hears of each call of a valid user while auth is on. The server sets it. */
+  onUserCall: (peer: CallPeer) => void = () => {};
   readonly #internals: EngineInternals;
   readonly #answers: AnswerRoom;
   readonly #answerBytesMax: number;

@@ -3,6 +3,10 @@
  * sockets. The folder rpc has the gRPC server, and the folder server the HTTP server.
  */
 export { createApi } from "./api.ts";
+export { Guard } from "./auth/guard.ts";
+export type { Rule } from "./auth/rule.ts";
+export type { Caller } from "../core/kv/accounts/caller.ts";
+export { NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER, type Need } from "../core/kv/accounts/judge.ts";
 export { engineBackend, type Backend } from "./backend.ts";
 export { FewAtATime } from "./few-at-a-time.ts";
 export type { ServedMethod } from "./handlers.ts";

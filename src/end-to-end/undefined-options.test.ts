@@ -223,7 +223,7 @@ test("a server ignores undefined options", async () => {
     keepaliveTimeoutMs: undefined,
     frontEnds: undefined,
   };
-  const http = { allowedHosts: undefined, allowedOrigins: undefined, gateway: undefined };
+  const http = { allowedHosts: undefined, allowedOrigins: undefined, gateway: undefined, metrics: undefined };
   const auth: Undefined<AuthOptions> = {
     tokenTtlMs: undefined,
     signedTokens: undefined,

@@ -25,6 +25,7 @@ interface Told {
   readonly fullMembers: readonly MemberId[];
   readonly corruptMembers: readonly MemberId[];
   readonly linkProblems: readonly string[];
+  readonly isAuthEnabled: boolean;
 }
 
 /** The parts that know what the status tells. Each list is a new one when it changes. */
@@ -56,6 +57,7 @@ export class StatusReport {
     fullMembers: [],
     corruptMembers: [],
     linkProblems: [],
+    isAuthEnabled: false,
   };
   #status: NodeStatus | undefined;
   #configurationKey = -1;
@@ -103,6 +105,7 @@ export class StatusReport {
     const { fullMembers } = space;
     const corruptMembers = dataCheck.wrongMembers;
     const linkProblems = links.texts;
+    const isAuthEnabled = this.#context.state.kv?.accounts.isEnabled === true;
     const hasWrongData = this.#context.identity.hasWrongData === true;
     if (raft !== undefined && !this.#removed) this.#removed = this.#parts.wasRemoved(raft);
     const told = this.#told;
@@ -123,7 +126,8 @@ export class StatusReport {
       told.hasWrongData === hasWrongData &&
       told.fullMembers === fullMembers &&
       told.corruptMembers === corruptMembers &&
-      told.linkProblems === linkProblems
+      told.linkProblems === linkProblems &&
+      told.isAuthEnabled === isAuthEnabled
     ) {
       return;
     }
@@ -143,6 +147,7 @@ export class StatusReport {
       fullMembers,
       corruptMembers,
       linkProblems,
+      isAuthEnabled,
     };
     if (leader !== undefined && leader !== this.#lastLeader) {
       this.#lastLeader = leader;
@@ -188,6 +193,7 @@ export class StatusReport {
       fullMembers,
       corruptMembers,
       linkProblems,
+      isAuthEnabled,
     };
     this.#context.post({ kind: "status", status: this.#status });
   }

@@ -34,7 +34,7 @@
 export type { Method, MethodKind } from "./grpc/method.ts";
 export { RpcServer } from "./grpc/server.ts";
 export type { CallContext, DuplexStream, ResponseStream } from "./grpc/handler.ts";
-export { peerOf, type CallPeer } from "./grpc/peer.ts";
+export { callPeerOf, type CallPeer } from "./grpc/peer.ts";
 export type { HttpExchange } from "./grpc/http-exchange.ts";
 export { Later, type LaterListener } from "./grpc/later-response.ts";
 export { LongMessage } from "./grpc/long-message.ts";

@@ -11,6 +11,7 @@ import { Handshakes } from "./handshakes.ts";
 import type { ListenPlace } from "./listen-addresses.ts";
 import type { DescriptorReserve } from "./open-files.ts";
 import type { ListenerTls } from "./serve-options.ts";
+import type { Strangers } from "./strangers.ts";
 
 const HANDSHAKE_MS = 10_000;
 
@@ -21,6 +22,7 @@ export class Listeners {
   readonly #rpc: RpcServer;
   readonly #connectionsMax: number;
   readonly #reserve: DescriptorReserve;
+  readonly #strangers: Strangers;
   readonly #alpn: string[];
   readonly #listeners: NetServer[] = [];
   readonly #secure: TlsServer[] = [];
@@ -31,11 +33,12 @@ export class Listeners {
   /** `hasHttp` says that HTTP/1.1 is served besides HTTP/2. */
   constructor(
     rpc: RpcServer,
-    options: { readonly connectionsMax: number; readonly hasHttp: boolean; readonly reserve: DescriptorReserve },
+    options: { readonly connectionsMax: number; readonly hasHttp: boolean; readonly reserve: DescriptorReserve; readonly strangers: Strangers },
   ) {
     this.#rpc = rpc;
     this.#connectionsMax = options.connectionsMax;
     this.#reserve = options.reserve;
+    this.#strangers = options.strangers;
     this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
   }
 
@@ -55,8 +58,13 @@ export class Listeners {
     const listener = place.isSecure ? this.#createTls() : createServer({ noDelay: true });
     listener.maxConnections = this.#connectionsMax;
     listener.on("connection", (socket: Socket) => this.#reserve.check(socket));
-    if (!place.isSecure) listener.on("connection", (socket: Socket) => this.#rpc.accept(socket));
+    if (!place.isSecure) listener.on("connection", (socket: Socket) => this.#accept(socket));
     return listener;
+  }
+
+  #accept(socket: Socket): void {
+    this.#rpc.accept(socket);
+    if (!socket.destroyed) this.#strangers.add(socket);
   }
 
   #createTls(): TlsServer {
@@ -64,7 +72,7 @@ export class Listeners {
     listener.on("tlsClientError", (_error, socket) => socket.destroy());
     this.#handshakes.push(new Handshakes(listener));
     listener.on("secureConnection", (socket) => {
-      if (!isRefused(socket, this.#tls)) this.#rpc.accept(socket);
+      if (!isRefused(socket, this.#tls)) this.#accept(socket);
     });
     this.#secure.push(listener);
     return listener;

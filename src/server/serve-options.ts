@@ -1,6 +1,6 @@
 /** The options of serve(): what they mean, how they are checked, and which defaults they have. */
 import { resolveLoginOptions, type AuthOptions, type LoginOptions } from "../api/logins/login-options.ts";
-import { checkOptions, describeValue } from "../client/checks.ts";
+import { checkChoice, checkOptions, describeValue } from "../client/checks.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
 import { readCertificate, type Certificate, type CertificateSource } from "../client/certificates/certificate.ts";
@@ -51,7 +51,12 @@ export interface HttpOptions {
   readonly allowedHosts?: readonly string[] | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
   readonly gateway?: boolean | undefined;
+  /** Who may read /metrics while auth is on. Default "open". */
+  readonly metrics?: MetricsAccess | undefined;
 }
+
+/** "open" needs no login. "user" needs any user, and "root" one with the role root. */
+export type MetricsAccess = "open" | "user" | "root";
 
 /** The options of serve(). */
 export interface ServeOptions {
@@ -190,7 +195,7 @@ const KNOWN_TLS = new Set([
   "minVersion",
   "maxVersion",
 ]);
-const KNOWN_HTTP = new Set(["allowedHosts", "allowedOrigins", "gateway"]);
+const KNOWN_HTTP = new Set(["allowedHosts", "allowedOrigins", "gateway", "metrics"]);
 const WIRE_REQUEST_BYTES_MAX = 2_097_152;
 const LISTENERS_MAX = 16;
 /** The largest value of `concurrentStreamsMax`. */
@@ -223,7 +228,8 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   });
   checkAdvertised(advertise ?? []);
   if (typeof http === "object") checkOptions(http, KNOWN_HTTP, "http");
-  const { allowedHosts = [], allowedOrigins = [], gateway = true } = typeof http === "object" ? http : {};
+  const { allowedHosts = [], allowedOrigins = [], gateway = true, metrics = "open" } = typeof http === "object" ? http : {};
+  checkChoice(metrics, "http.metrics", ["open", "user", "root"]);
   const certificate = tls === undefined ? undefined : resolveTls(tls);
   const memory = memoryBounds(usableMemory());
   return {
@@ -232,7 +238,7 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     tls: certificate === undefined ? undefined : listenerTls(certificate.current, certificate.terms),
     certificate,
     auth: resolveLoginOptions(options.auth),
-    http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway },
+    http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
     requestBytesMax: count(options.requestBytesMax, "requestBytesMax", WIRE_REQUEST_BYTES_MAX, 64 << 20),
     connectionsMax: count(options.connectionsMax, "connectionsMax", 20_000, 1_000_000),
     concurrentStreamsMax: count(options.concurrentStreamsMax, "concurrentStreamsMax", 10_000, STREAMS_CEILING),

@@ -16,7 +16,7 @@ import { frontThreadFile, hasThreadFile } from "../thread-files.ts";
 import { FrontEnd, type FrontLog } from "./threads/front-end.ts";
 import { FrontThreads } from "./threads/front-threads.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
-import type { Metrics } from "./metrics.ts";
+import type { Routes } from "./http/routes.ts";
 import { formatPlace, type ListenPlace } from "./listen-addresses.ts";
 import { listenerTls, resolveServeOptions } from "./serve-options.ts";
 import type { ClientCertificate, ListenerTls, ResolvedServeOptions, ServeOptions } from "./serve-options.ts";
@@ -87,7 +87,7 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   const certificate =
     resolved.certificate === undefined ? undefined : watchCertificate(engine, resolved.certificate, { first, threads, shown });
   const server = new RunningServer({ first, threads, addresses: places.map(formatPlace), frontEnds, certificate, takeBack });
-  metrics.set(server, first.metrics);
+  routes.set(server, first.routes);
   shownCertificates.set(server, shown);
   return server;
 }
@@ -119,11 +119,11 @@ function canHaveSeveral(engine: Engine, { listen }: ResolvedServeOptions): boole
   return canAttach(engine) && canSharePort() && hasThreadFile(frontThreadFile()) && listen.some(({ kind }) => kind === "tcp");
 }
 
-const metrics = new WeakMap<Server, Metrics>();
+const routes = new WeakMap<Server, Routes>();
 
-/** Returns the metrics of a server that this copy of the package has created. */
-export function metricsOf(server: Server): Metrics {
-  return metrics.get(server)!;
+/** Returns the routes of plain HTTP of a server that this copy of the package has created. */
+export function routesOf(server: Server): Routes {
+  return routes.get(server)!;
 }
 
 /** The certificate that clients are shown. Other listeners of the same process can show it too. */

@@ -8,7 +8,7 @@
  * once, so that a new client always gets its chance to log in.
  */
 import type { Socket } from "node:net";
-import { peerOf, type CallPeer } from "../rpc/index.ts";
+import { callPeerOf, type CallPeer } from "../rpc/index.ts";
 
 /** How long a stranger may stay, from the beginning of its connection. */
 export interface StrangerTimes {
@@ -50,7 +50,7 @@ export class Strangers {
   /** Notes a new connection. */
   add(socket: Socket): void {
     if (!this.#options.isAuthEnabled()) return;
-    const peer = peerOf(socket);
+    const peer = callPeerOf(socket);
     this.#strangers.set(peer, { socket, sinceMs: performance.now(), isAsked: false });
     socket.once("close", () => this.#strangers.delete(peer));
     this.#timer ??= setInterval(() => this.#check(), this.#times.checkMs).unref();

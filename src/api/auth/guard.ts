@@ -3,6 +3,8 @@
  * out who calls, and judges the request by the method's rule. The order of checks is etcd's: the form
  * of the request, the token, the rights, and only then the data.
  */
+import type { AuditLog } from "../../client/audit/audit-log.ts";
+import { auditDenial } from "../../client/auth/audited-calls.ts";
 import type { Gate } from "../../client/auth/gate.ts";
 import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/accounts/caller.ts";
 import { NEEDS_NOTHING, type Need } from "../../core/kv/accounts/judge.ts";
@@ -24,6 +26,10 @@ const RECIPE_DENIALS: ReadonlySet<string> = new Set([etcdError("noUser").message
 
 /** Each method has one. */
 export class Guard {
+  readonly #backend: Backend;
+  readonly #audit: AuditLog | undefined;
+  /** The name of the method in the audit log. */
+  readonly #operation: string;
   readonly #gate: Gate;
   readonly #clock: Clock;
   readonly #txnOpsMax: number;
@@ -34,8 +40,11 @@ export class Guard {
 
   constructor(
     { backend, logins }: { readonly backend: Backend; readonly logins: Logins },
-    method: { readonly kind: MethodKind; readonly rule: Rule<never>; readonly handler: CallerHandler },
+    method: { readonly operation: string; readonly kind: MethodKind; readonly rule: Rule<never>; readonly handler: CallerHandler },
   ) {
+    this.#backend = backend;
+    this.#audit = backend.internals.context.audit;
+    this.#operation = method.operation;
     this.#gate = backend.internals.gate;
     this.#clock = backend.clock;
     this.#txnOpsMax = backend.txnOpsMax;
@@ -72,7 +81,8 @@ export class Guard {
     // The form of the request is checked first, and may throw before the token's answer is awaited.
     if (identified instanceof Promise) identified.catch(() => {});
     const needs = this.#needs(request);
-    const login = await this.#admit(call, identified, needs).catch((error: unknown) => {
+    const login = await this.#admit(call, identified, needs).catch(async (error: unknown) => {
+      if (this.#audit !== undefined) this.#noteDenial(this.#located(await callerOf(identified), call), needs, error);
       throw this.#wireError(error);
     });
     if (call.isCancelled) throw etcdError("cancelled");
@@ -117,8 +127,10 @@ export class Guard {
   }
 
   /** Runs the handler of an admitted call. `needs` are undefined while auth is off. */
-  #run(request: unknown, call: CallContext, login: Login, needs: readonly Need[] | undefined, held?: HeldCall): unknown {
+  #run(request: unknown, call: CallContext, admitted: Login, needs: readonly Need[] | undefined, held?: HeldCall): unknown {
     const { judging, isRecipe } = this.#rule;
+    if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
+    const login = this.#audit === undefined ? admitted : { endsAtMs: admitted.endsAtMs, caller: this.#located(admitted.caller, call) };
     if (judging === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
     const result = this.#isHeld
       ? this.#runHeld(request, held ?? new HeldCall(call, this.#kind !== "unary"), login, needs ?? this.#needs(request))
@@ -146,11 +158,17 @@ export class Guard {
   /** Judges a read again whose answer is there, if the accounts have changed since it was admitted. */
   refusalOfAnswer({ request, caller, needs, version }: AdmittedRead): unknown {
     if (this.#gate.accounts.version === version) return undefined;
-    return wireError(this.#gate.refusal(caller, needs ?? this.#needs(request)));
+    const needed = needs ?? this.#needs(request);
+    const refusal = this.#gate.refusal(caller, needed);
+    this.#noteDenial(caller, needed, refusal);
+    return wireError(refusal);
   }
 
   #runHeld(request: unknown, call: HeldCall, { caller, endsAtMs }: Login, needs: readonly Need[]): unknown {
-    const abort = (error: unknown): void => call.abort(this.#wireError(error) as RpcError);
+    const abort = (error: unknown): void => {
+      this.#noteDenial(caller, needs, error);
+      call.abort(this.#wireError(error) as RpcError);
+    };
     let timer: Timer | undefined;
     const onRefused = (error: EngineError): void => {
       const { graceMs } = this.#rule;
@@ -181,11 +199,29 @@ export class Guard {
     }
   }
 
+  /** Returns the caller with its address, for the audit log. */
+  #located(caller: Caller, { peer }: CallContext): Caller {
+    return { ...caller, address: peer.address };
+  }
+
+  /** Only the guard's own denials are noted here. Those of a handler are noted where they arise. */
+  #noteDenial(caller: Caller, needs: readonly Need[], error: unknown): void {
+    auditDenial(this.#audit, { caller, operation: this.#operation, needs }, error);
+  }
+
   #wireError(error: unknown): unknown {
     const wire = wireError(error);
     const isUnknown = this.#rule.isRecipe === true && RpcError.is(wire) && RECIPE_DENIALS.has(wire.message);
     return isUnknown ? new RpcError(GrpcStatus.UNKNOWN, wire.message) : wire;
   }
+}
+
+/** Resolves with nobody if the token is bad. */
+function callerOf(identified: Login | Promise<Login>): Promise<Caller> {
+  return Promise.resolve(identified).then(
+    ({ caller }) => caller,
+    () => ANONYMOUS,
+  );
 }
 
 /** A read, with the version of the accounts by which it was admitted. */

@@ -9,9 +9,9 @@ import { isPasswordHash, type AccountChange } from "../../core/kv/accounts/accou
 import { ROOT, type Accounts } from "../../core/kv/accounts/accounts.ts";
 import { isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
 import { isBound, isGrant, type Access, type Grant } from "../../core/kv/accounts/grants.ts";
-import type { CallContext } from "../../rpc/index.ts";
+import { GrpcStatus, RpcError, type CallContext } from "../../rpc/index.ts";
 import { REQUEST_TIMEOUT_MS } from "../backend.ts";
-import { etcdError, wireError, type EtcdErrorName } from "../etcd-errors.ts";
+import { ETCD_ERRORS, etcdError, wireError, type EtcdErrorName } from "../etcd-errors.ts";
 import type { ServiceHandlers } from "../handlers.ts";
 import type { Logins } from "../logins/logins.ts";
 import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
@@ -35,6 +35,19 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
     await changeAccounts(context.backend.contextOf(caller), made, options).catch(rejectOnWire);
     return { header: context.header() };
   };
+  const auditLogin = (name: string, { peer }: CallContext, error: unknown): void => {
+    if (!gate.accounts.isEnabled) return;
+    const isWrong = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
+    const isSlowed = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
+    context.backend.internals.context.audit?.record({
+      // A name that is no user's may be a password that was typed into the wrong field.
+      user: gate.accounts.user(name)?.name,
+      address: peer.address,
+      operation: "Authenticate",
+      outcome: error === undefined ? "ok" : "unauthenticated",
+      code: error === undefined ? undefined : isWrong ? "UNAUTHENTICATED" : isSlowed ? "OVERLOADED" : "UNAVAILABLE",
+    });
+  };
   return {
     AuthEnable: (_request, call, caller) => {
       if (call.peer.certificate === undefined && locksEverybodyOut(gate.accounts)) throw etcdError("rootHasNoPassword");
@@ -44,7 +57,11 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
     AuthStatus: () => ({ header: context.header(), enabled: gate.accounts.isEnabled, authRevision: gate.accounts.revision }),
     Authenticate: async ({ name, password }, call) => {
       context.admit(call);
-      const token = await logins.logIn(name, password, call).catch(rejectOnWire);
+      const token = await logins.logIn(name, password, call).catch((error: unknown) => {
+        auditLogin(name, call, wireError(error));
+        return rejectOnWire(error);
+      });
+      auditLogin(name, call, undefined);
       return { header: context.header(), token };
     },
     UserAdd: async (request, call, caller) => {

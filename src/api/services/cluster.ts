@@ -20,12 +20,12 @@ const PEER_URL_DEFAULT = "http://localhost:2380";
 /** Returns the handlers. */
 export function clusterService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Cluster"> {
   return {
-    MemberAdd: async ({ peerURLs, isLearner }, call) => {
+    MemberAdd: async ({ peerURLs, isLearner }, call, caller) => {
       const peerAddress = peerAddressOf(peerURLs);
       context.admit(call);
       try {
         const role = isLearner ? "learner" : "voter";
-        const added = await context.backend.client.cluster.add({ peerAddress, role }, { timeoutMs: REQUEST_TIMEOUT_MS });
+        const added = await context.backend.clientOf(caller).cluster.add({ peerAddress, role }, { timeoutMs: REQUEST_TIMEOUT_MS });
         const { members } = context.backend.node.members;
         return {
           header: context.header(0),
@@ -36,23 +36,23 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
         throw changeError(error);
       }
     },
-    MemberRemove: async ({ ID: id }, call) => {
+    MemberRemove: async ({ ID: id }, call, caller) => {
       context.admit(call);
       await memberOf(context, id);
-      return change(context, () => context.backend.client.cluster.remove(id, { timeoutMs: REQUEST_TIMEOUT_MS }));
+      return change(context, () => context.backend.clientOf(caller).cluster.remove(id, { timeoutMs: REQUEST_TIMEOUT_MS }));
     },
-    MemberUpdate: async ({ ID: id, peerURLs }, call) => {
+    MemberUpdate: async ({ ID: id, peerURLs }, call, caller) => {
       context.admit(call);
       await memberOf(context, id);
       const peerAddress = peerAddressOf(peerURLs);
       return change(context, () =>
-        context.backend.client.cluster.updateAddress(id, peerAddress, { timeoutMs: REQUEST_TIMEOUT_MS }),
+        context.backend.clientOf(caller).cluster.updateAddress(id, peerAddress, { timeoutMs: REQUEST_TIMEOUT_MS }),
       );
     },
-    MemberPromote: async ({ ID: id }, call) => {
+    MemberPromote: async ({ ID: id }, call, caller) => {
       context.admit(call);
       if ((await memberOf(context, id)).role === "voter") throw etcdError("notLearner");
-      return change(context, () => context.backend.client.cluster.promote(id, { timeoutMs: REQUEST_TIMEOUT_MS }));
+      return change(context, () => context.backend.clientOf(caller).cluster.promote(id, { timeoutMs: REQUEST_TIMEOUT_MS }));
     },
     MemberList: async (request, call) => {
       context.admit(call);

@@ -79,8 +79,8 @@ export function clusterManagementService(
         current_leader_id: isReachable ? shortId(leading.id) : undefined,
       };
     },
-    ChangeMember: async ({ change, id, by }) => {
-      const { cluster } = context.backend.client;
+    ChangeMember: async ({ change, id, by }, _call, caller) => {
+      const { cluster } = context.backend.clientOf(caller);
       const options = { timeoutMs: REQUEST_TIMEOUT_MS };
       await memberOf(context, id);
       try {
@@ -92,9 +92,9 @@ export function clusterManagementService(
         throw wireError(error);
       }
     },
-    FinishUpgrade: async () => {
+    FinishUpgrade: async (_request, _call, caller) => {
       try {
-        return { feature_level: await context.backend.client.cluster.finishUpgrade({ timeoutMs: REQUEST_TIMEOUT_MS }) };
+        return { feature_level: await context.backend.clientOf(caller).cluster.finishUpgrade({ timeoutMs: REQUEST_TIMEOUT_MS }) };
       } catch (error) {
         throw wireError(error);
       }

@@ -2,6 +2,7 @@
  * The Maintenance service. Its answers are about the member that is asked. Methods that the engine
  * does not have are answered with UNIMPLEMENTED.
  */
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { REQUEST_TIMEOUT_MS } from "../backend.ts";
@@ -20,9 +21,9 @@ const ALARM_CORRUPT = 2;
 /** Returns the handlers. */
 export function maintenanceService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Maintenance"> {
   return {
-    Alarm: (request, call) => {
+    Alarm: (request, call, caller) => {
       context.admit(call);
-      return alarm(context, request);
+      return alarm(context, request, caller);
     },
     Status: () => status(context),
     // The engine always keeps memory and disk compact, so there is nothing to do.
@@ -30,7 +31,7 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
     Hash: () => hash(context),
     HashKV: (request) => hashKv(context, request),
     Snapshot: (_request, call) => snapshot(context, call),
-    MoveLeader: (request, call) => moveLeader(context, request, call),
+    MoveLeader: (request, call, caller) => moveLeader(context, request, call, caller),
     Downgrade: (request) => downgrade(context, request),
   };
 }
@@ -53,6 +54,7 @@ export function alarmsOf(context: ServiceContext): MessageInit<"etcdserverpb.Ala
 async function alarm(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.AlarmRequest">,
+  caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.AlarmResponse">> {
   const { action, alarm: wanted, memberID } = request;
   if (action === 0) {
@@ -63,7 +65,7 @@ async function alarm(
   if (action === 1 && wanted !== ALARM_NONE) throw unimplemented("raising an alarm");
   // Wrong data are no reason for an alarm any more when the member has fetched the right ones.
   if (action === 2 && wanted === ALARM_CORRUPT && memberID !== NO_ID) {
-    await context.backend.client.cluster
+    await context.backend.clientOf(caller).cluster
       .repair(memberID, { timeoutMs: REQUEST_TIMEOUT_MS })
       .catch((error: unknown) => Promise.reject(changeError(error) as Error));
   }
@@ -99,6 +101,7 @@ async function moveLeader(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.MoveLeaderRequest">,
   call: CallContext,
+  caller: Caller,
 ): Promise<MessageInit<"etcdserverpb.MoveLeaderResponse">> {
   context.admit(call);
   const { backend } = context;
@@ -108,7 +111,7 @@ async function moveLeader(
   const target = node.members.members.find(({ id }) => id === request.targetID);
   if (target === undefined || target.role === "learner") throw etcdError("badTransferee");
   try {
-    await backend.client.cluster.moveLeader(target.id, { timeoutMs: REQUEST_TIMEOUT_MS });
+    await backend.clientOf(caller).cluster.moveLeader(target.id, { timeoutMs: REQUEST_TIMEOUT_MS });
     return {};
   } catch (error) {
     if (EngineError.is(error, "REFUSED")) throw etcdError("badTransferee");

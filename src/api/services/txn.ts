@@ -2,6 +2,7 @@
  * Translates transactions of clients into commands of the engine, and packed answers into
  * responses.
  */
+import { auditDenial } from "../../client/auth/audited-calls.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import { type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
@@ -74,7 +75,10 @@ async function read(
     );
     const { gate } = context.backend.internals;
     const refusal = gate.isOpenTo(caller) ? undefined : gate.refusal(caller, needsOfTxn(command));
-    if (refusal !== undefined) throw refusal;
+    if (refusal !== undefined) {
+      auditDenial(context.backend.internals.context.audit, { caller, operation: "Txn", needs: needsOfTxn(command) }, refusal);
+      throw refusal;
+    }
     const reader = new ResultReader(results);
     reader.next();
     return answerOf(context, request, reader);

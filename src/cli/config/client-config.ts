@@ -3,6 +3,7 @@
  * certificates.
  */
 import type { ServeOptions, ServerTlsOptions } from "../../server/index.ts";
+import type { MetricsAccess } from "../../server/serve-options.ts";
 import type { OwnCertificate } from "../certificates/own-certificate.ts";
 import { usageError } from "../exit.ts";
 import { cipherList } from "./ciphers.ts";
@@ -34,6 +35,7 @@ export function clientListeners(settings: SettingsReader): {
         allowedHosts: settings.list("allowed-hosts") ?? [],
         allowedOrigins: settings.list("allowed-origins") ?? [],
         gateway: settings.flag("enable-grpc-gateway"),
+        metrics: settings.text("metrics-access") as MetricsAccess | undefined,
       },
     },
     metrics: metrics.map(({ url }) => url),

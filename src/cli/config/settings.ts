@@ -371,6 +371,12 @@ const ACTING: readonly Setting[] = [
     help: "Serves only /metrics, /health, /livez and /readyz at these URLs: http or https",
   },
   {
+    name: "metrics-access",
+    kind: "text",
+    choices: ["open", "user", "root"],
+    help: "Says who may read /metrics while auth is on: anybody, any user, or the role root. Default: open",
+  },
+  {
     name: "watch-progress-notify-interval",
     kind: "duration",
     value: "TIME",

@@ -4,19 +4,18 @@
  */
 import { createServer, type RequestListener, type Server as HttpServer } from "node:http";
 import { createServer as createHttpsServer, Server as HttpsServer } from "node:https";
-import { engineBackend } from "../../api/index.ts";
-import type { Engine } from "../../client/engine.ts";
+import { callPeerOf } from "../../rpc/index.ts";
 import { BodyBudget } from "../../server/http/body-budget.ts";
 import { UnsentAnswers } from "../../server/http/unsent-answers.ts";
 import { Handshakes } from "../../server/handshakes.ts";
 import { answerHalfClosed } from "../../server/http/http1-server.ts";
 import { collectHttp1 } from "../../server/http/http-call.ts";
 import { refusalOf } from "../../server/http/origin-guard.ts";
-import { handleProbe } from "../../server/http/probes.ts";
+import { respondError } from "../../server/http/http-errors.ts";
 import { listenAt } from "../../host/node-listening.ts";
 import { formatPlace, parsePlace } from "../../server/listen-addresses.ts";
 import { isRefused } from "../../server/listeners.ts";
-import { metricsOf, tlsOf, type Server } from "../../server/serve.ts";
+import { routesOf, tlsOf, type Server } from "../../server/serve.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { listenFailure } from "./port-check.ts";
 
@@ -39,11 +38,9 @@ export interface MetricsListeners {
  * Listens at all the addresses. If one fails, it closes the others and rejects with an ExitError.
  */
 export async function openMetricsListeners(
-  engine: Engine,
   server: Server,
   { metrics: places, serve }: NodeConfig,
 ): Promise<MetricsListeners> {
-  const backend = engineBackend(engine);
   const named = typeof serve.http === "object" ? serve.http : {};
   const { allowedHosts = [], allowedOrigins = [] } = named;
   const guard = { allowedHosts, allowedOrigins, advertised: (): readonly string[] => serve.advertise ?? [] };
@@ -64,19 +61,12 @@ export async function openMetricsListeners(
   };
   const onRequest: RequestListener = (request, response) => {
     collectHttp1(request, response, memory, (call) => {
-      const answer = async (): Promise<void> => {
-        const refusal = refusalOf(call, guard);
-        if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
-        const { path: pathname } = call;
-        if (pathname === "/metrics") return call.respond(200, { "content-type": metrics.contentType }, await metrics.text());
-        if (pathname !== "/version" && (await handleProbe(backend, call))) return;
-        call.respond(404, TEXT, "Not Found\n");
-      };
-      // The engine is closing. The client sees the connection end.
-      answer().catch(() => response.destroy());
+      const refusal = refusalOf(call, guard);
+      if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
+      routes.answer(call, { isMonitoring: true }).catch((error: unknown) => respondError(call, error));
     });
   };
-  const metrics = metricsOf(server);
+  const routes = routesOf(server);
   const secure: HttpsServer[] = [];
   let tls = tlsOf(server, (renewed) => {
     tls = renewed;
@@ -89,8 +79,8 @@ export async function openMetricsListeners(
     if (server instanceof HttpsServer) {
       secure.push(server);
       handshakes.push(new Handshakes(server));
-      // This listener must come before the one that reads requests.
-      server.prependListener("secureConnection", (socket) => isRefused(socket, tls));
+      // This listener must come before the one that reads requests. It also notes the peer.
+      server.prependListener("secureConnection", (socket) => isRefused(socket, tls) || callPeerOf(socket));
     }
     answerHalfClosed(server);
     server.maxConnections = CONNECTIONS_MAX;

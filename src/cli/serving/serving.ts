@@ -136,7 +136,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   const closing = new AbortController();
   try {
     server = await startServer(engine, settings.serve);
-    metrics = await openMetricsListeners(engine, server, settings);
+    metrics = await openMetricsListeners(server, settings);
     rereadAtHangup(engine, log, world);
     greet(world, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_SYNC_MS)

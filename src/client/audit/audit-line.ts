@@ -8,7 +8,7 @@ import type { AuditOutcome, AuditRule } from "./audit-options.ts";
 
 /** A line has at most this many keys, and of each key and each name this many bytes. */
 const KEYS_MAX = 16;
-const KEY_BYTES_MAX = 256;
+export const AUDIT_KEY_BYTES_MAX = 256;
 const NAME_LENGTH_MAX = 256;
 
 /** A key, or with `end` the keys from `key` up to it. An end of one zero byte means no end. */
@@ -34,7 +34,7 @@ export interface AuditEvent {
   readonly code?: string | undefined;
 }
 
-/** Returns the line of an event, with its newline. `head` is the result of headOf(). */
+/** Returns the line of an event, with its newline. `head` is the result of lineHeadOf(). */
 export function lineOf(head: object, event: AuditEvent): string {
   const { user, address, operation, keys = [], about, revision, outcome, code } = event;
   const line = {
@@ -53,17 +53,17 @@ export function lineOf(head: object, event: AuditEvent): string {
 }
 
 /** Returns the fields with which every line begins. */
-export function headOf(wallMs: number, member: string): object {
+export function lineHeadOf(wallMs: number, member: string): object {
   return { time: dateOf(wallMs).toISOString(), member };
 }
 
 function shownKey({ key, end }: AuditKey): object {
-  const isCut = key.length > KEY_BYTES_MAX || (end?.length ?? 0) > KEY_BYTES_MAX;
+  const isCut = key.length > AUDIT_KEY_BYTES_MAX || (end?.length ?? 0) > AUDIT_KEY_BYTES_MAX;
   return { ...shownPart("key", key), ...(end === undefined ? {} : shownPart("end", end)), ...(isCut ? { cut: true } : {}) };
 }
 
 function shownPart(name: string, whole: Uint8Array): object {
-  const bytes = whole.subarray(0, KEY_BYTES_MAX);
+  const bytes = whole.subarray(0, AUDIT_KEY_BYTES_MAX);
   const text = decodeText(bytes);
   return text === undefined ? { [`${name}Base64`]: Buffer.from(bytes).toString("base64") } : { [name]: text };
 }

@@ -7,7 +7,7 @@
  * milliseconds are lost if the process is killed.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
-import { createOmission, headOf, lineOf, type AuditEvent } from "./audit-line.ts";
+import { createOmission, lineHeadOf, lineOf, type AuditEvent } from "./audit-line.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
 /** Lines are collected for this long, and then handed over together. */
@@ -63,7 +63,7 @@ export class AuditLog {
     if (this.#isClosed || this.#isOmitted(event)) return;
     this.#timer ??= this.#clock.setTimer(COLLECT_MS, () => this.#handOver());
     const room = this.#roomFor(event);
-    const line = room > 0 ? lineOf(headOf(this.#clock.wallNow(), this.#member), event) : "";
+    const line = room > 0 ? lineOf(lineHeadOf(this.#clock.wallNow(), this.#member), event) : "";
     const bytes = Buffer.byteLength(line);
     if (line === "" || bytes > room) {
       Atomics.add(this.shared.counts, AUDIT_COUNT.droppedLines, 1n);

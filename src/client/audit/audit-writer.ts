@@ -8,7 +8,7 @@ import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { LineOutput } from "../../host/node-line-output.ts";
 import { RareLines } from "../../host/rare-lines.ts";
-import { headOf } from "./audit-line.ts";
+import { lineHeadOf } from "./audit-line.ts";
 import { AUDIT_COUNT, AuditLog, type AuditOutlet, type SharedAudit } from "./audit-log.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
@@ -110,7 +110,7 @@ class AuditWriter implements AuditOutlet {
     if (droppedLines === 0) return;
     this.#told += droppedLines;
     this.#isTelling = true;
-    const line = `${JSON.stringify({ ...headOf(this.#parts.clock.wallNow(), this.#parts.member), droppedLines })}\n`;
+    const line = `${JSON.stringify({ ...lineHeadOf(this.#parts.clock.wallNow(), this.#parts.member), droppedLines })}\n`;
     Atomics.add(this.#counts, AUDIT_COUNT.waitingBytes, BigInt(Buffer.byteLength(line)));
     this.#output.add(line);
   }

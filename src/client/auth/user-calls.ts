@@ -9,12 +9,14 @@ import { asEngineError, EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
 import { isHeldCall } from "../../node/context/call-table.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
 import { failure } from "../caller-stack.ts";
 import { accountError } from "../calls/account-errors.ts";
 import { EngineContext } from "../calls/call-context.ts";
 import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "../calls/call-sender.ts";
 import type { Calls } from "../calls/calls.ts";
 import type { WatchRights } from "../watches/judged-watch.ts";
+import { auditDenial, AuditedCall } from "./audited-calls.ts";
 import { mustCatchUpFor, needsOfAnswer, needsOfCall } from "./call-needs.ts";
 import type { Gate } from "./gate.ts";
 
@@ -23,11 +25,23 @@ export function userContext(own: EngineContext, gate: Gate, caller: Caller): Eng
   return new EngineContext({ calls: new UserCalls(own, gate, caller), clock: own.clock, settings: own.settings });
 }
 
+/** A call that is not part of a batch. */
+interface Question {
+  readonly call: CallId;
+  readonly asked: ToNode;
+  readonly needs: readonly Need[];
+  readonly timeoutMs: number;
+  readonly isWrite: boolean;
+}
+
 export class UserCalls extends CallSender implements WatchRights {
   readonly caller: Caller;
   readonly #calls: Calls;
   readonly #clock: Clock;
   readonly #gate: Gate;
+  readonly #audit: AuditLog | undefined;
+  /** The questions under way of which the audit log must hear. */
+  readonly #audited = new Map<CallId, AuditedCall>();
   /** The questions that wait at the gate. */
   readonly #waiting = new Set<CallId>();
   /** Writes and the pieces of a backup must stay in order. This settles when all that wait have left. */
@@ -35,12 +49,13 @@ export class UserCalls extends CallSender implements WatchRights {
   readonly #ends = new Set<(error: EngineError) => void>();
   #isClosed = false;
 
-  constructor({ calls, clock }: EngineContext, gate: Gate, caller: Caller) {
+  constructor({ calls, clock, audit }: EngineContext, gate: Gate, caller: Caller) {
     super();
     this.caller = caller;
     this.#calls = calls;
     this.#clock = clock;
     this.#gate = gate;
+    this.#audit = audit;
   }
 
   get featureLevel(): number {
@@ -68,14 +83,14 @@ export class UserCalls extends CallSender implements WatchRights {
       take: (answer, revision) => {
         const refusal = this.#gate.refusal(this.caller, needs);
         if (refusal === undefined) waiter.take(answer, revision);
-        else waiter.reject(refusal);
+        else waiter.reject(this.#noted("Range", needs, refusal));
       },
       reject: (error) => waiter.reject(error),
     };
     if (this.allows(needs)) return this.#calls.read(where, options, judged);
     this.#admitWithin(options.timeoutMs, needs, false)
       .then(() => this.#calls.read(where, options, judged))
-      .catch((error: unknown) => waiter.reject(asEngineError(error)));
+      .catch((error: unknown) => waiter.reject(this.#noted("Range", needs, asEngineError(error))));
   }
 
   ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite = false): Asked<K> {
@@ -83,6 +98,18 @@ export class UserCalls extends CallSender implements WatchRights {
     const call = this.#calls.newId();
     const asked = question(call);
     const needs = needsOfCall(asked);
+    if (this.#audit === undefined) return this.#ask<K>({ call, asked, needs, timeoutMs, isWrite });
+    const audited = new AuditedCall(this.#audit, this.caller, asked, needs);
+    const { reply } = this.#ask<K>({ call, asked, needs, timeoutMs, isWrite });
+    this.#audited.set(call, audited);
+    void reply.then(
+      (answer) => this.#audited.delete(call) && audited.onAnswer(answer),
+      (error: unknown) => this.#audited.delete(call) && audited.onError(asEngineError(error)),
+    );
+    return { call, reply };
+  }
+
+  #ask<K extends FromNode["kind"]>({ call, asked, needs, timeoutMs, isWrite }: Question): Asked<K> {
     const message = asked.kind === "write" ? { ...asked, record: withCaller(asked.record, asked.commands, this.caller) } : asked;
     const send = (): Asked<K>["reply"] => {
       const { reply } = this.#calls.askAs<K>(call, timeoutMs, () => message, isWrite);
@@ -140,6 +167,8 @@ export class UserCalls extends CallSender implements WatchRights {
   }
 
   cancel(call: CallId): void {
+    this.#audited.get(call)?.onCancel();
+    this.#audited.delete(call);
     this.#waiting.delete(call);
     this.#calls.cancel(call);
   }
@@ -149,7 +178,9 @@ export class UserCalls extends CallSender implements WatchRights {
   }
 
   async admit(needs: readonly Need[]): Promise<void> {
-    await this.#gate.admit(this.caller, needs);
+    await this.#gate.admit(this.caller, needs).catch((error: unknown) => {
+      throw this.#noted("Watch", needs, error);
+    });
     this.#checkOpen();
   }
 
@@ -160,7 +191,7 @@ export class UserCalls extends CallSender implements WatchRights {
     };
     const end = (error: EngineError): void => {
       release();
-      onEnd(error);
+      onEnd(this.#noted("Watch", needs, error));
     };
     const releaseAtGate = this.#gate.hold(this.caller, needs, end);
     this.#ends.add(end);
@@ -171,6 +202,12 @@ export class UserCalls extends CallSender implements WatchRights {
   close(): void {
     this.#isClosed = true;
     for (const end of this.#ends) end(userClosedError());
+  }
+
+  /** Tells the audit log of an error if it is a denial, and returns it. */
+  #noted<T>(operation: string, needs: readonly Need[], error: T): T {
+    auditDenial(this.#audit, { caller: this.caller, operation, needs }, error);
+    return error;
   }
 
   #checkOpen(): void {

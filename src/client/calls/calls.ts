@@ -136,10 +136,14 @@ export class Calls extends CallSender {
     return writes.batch;
   }
 
+  /** Returns the waiter that takes the place of a write's own. The audit log sets this. */
+  observeWrite: ((batch: CommandBatch, waiter: WriteWaiter, caller: Caller | undefined) => WriteWaiter) | undefined;
+
   /** Without `caller`, the command is the application's. */
   wrote(waiter: WriteWaiter, caller?: Caller): void {
-    if (caller !== undefined) this.#packed!.batch.calledBy(caller);
-    this.#packed!.waiters.push(waiter);
+    const { batch, waiters } = this.#packed!;
+    if (caller !== undefined) batch.calledBy(caller);
+    waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pending++;
     this.#schedule();
   }

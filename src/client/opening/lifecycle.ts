@@ -112,6 +112,7 @@ export class EngineEnd {
           onRenewed: (renewed) => show({ client: { ...client, current: renewed } }),
         });
     }
+    this.certificates.setAuthEnabled(status.node.isAuthEnabled === true);
     status.log("info", "opened", { name, member, cluster, durable, ...(listening === undefined ? {} : { listening }) });
   }
 

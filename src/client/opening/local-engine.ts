@@ -57,6 +57,7 @@ import type { Op, Txn, TxnResult } from "../transaction.ts";
 import { createCaller } from "../../core/kv/accounts/caller.ts";
 import type { Auth } from "../auth.ts";
 import { AuthCalls, checkAccountName } from "../auth/auth-calls.ts";
+import { auditedWaiter } from "../auth/audited-calls.ts";
 import { Gate } from "../auth/gate.ts";
 import { HeldLeases } from "../leases/held-leases.ts";
 import { createUserClient } from "./user-client.ts";
@@ -109,9 +110,11 @@ export class LocalEngine extends NodeClient implements Engine {
     this.#context = context;
     calls.featureLevel = opened.status.members.featureLevel;
     this.#status = status;
-    context.audit =
-      settings.audit &&
-      createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...said) => status.log("warn", ...said) });
+    if (settings.audit !== undefined) {
+      const audit = createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...said) => status.log("warn", ...said) });
+      context.audit = audit;
+      calls.observeWrite = (batch, waiter, caller) => auditedWaiter(audit, batch, waiter, caller);
+    }
     this.#reads = new LocalReads(context, opened.shared && new SharedTableReader(opened.shared));
     this.#writes = new LocalWrites(context);
     this.#transactions = new LocalTransactions(context);
@@ -157,6 +160,7 @@ export class LocalEngine extends NodeClient implements Engine {
     switch (message.kind) {
       case "status": {
         this.#context.calls.featureLevel = message.status.members.featureLevel;
+        this.#end.certificates.setAuthEnabled(message.status.isAuthEnabled === true);
         const failure = this.#status.onStatus(message.status, this.#end.isClosing);
         // The node will not tell the watches anything more.
         if (failure !== undefined)

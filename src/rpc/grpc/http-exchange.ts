@@ -9,7 +9,7 @@ import { messageHeadOf } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { MemoryBudget } from "../http2/memory-budget.ts";
-import { peerOf, type CallPeer } from "./peer.ts";
+import { callPeerOf, type CallPeer } from "./peer.ts";
 
 const BODY_BYTES_MIN = 1024;
 const NO_BODY: Buffer = Buffer.alloc(0);
@@ -66,7 +66,7 @@ export class HttpExchange implements StreamListener {
     this.path = head.path ?? "";
     this.authority = head.authority ?? block.get("host") ?? "";
     this.isSecure = stream.connection.socket instanceof TLSSocket;
-    this.peer = peerOf(stream.connection.socket);
+    this.peer = callPeerOf(stream.connection.socket);
     this.#stream = stream;
     this.#block = block;
     this.#bodyBytesMax = options.bodyBytesMax;

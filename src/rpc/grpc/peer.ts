@@ -27,7 +27,7 @@ const peers = new WeakMap<Socket, CallPeer>();
  * connection is accepted. Later the system may have forgotten the address, and a second handshake
  * may have brought a certificate that nobody has checked.
  */
-export function peerOf(socket: Socket): CallPeer {
+export function callPeerOf(socket: Socket): CallPeer {
   let peer = peers.get(socket);
   if (peer === undefined) peers.set(socket, (peer = new SocketPeer(socket)));
   return peer;

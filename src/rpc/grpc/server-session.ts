@@ -7,7 +7,7 @@ import type { Stream, StreamListener } from "../http2/stream.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, type HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
-import { peerOf, type CallPeer } from "./peer.ts";
+import { callPeerOf, type CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
 import type { Registration } from "./handler.ts";
 import { ServerCall } from "./server-call.ts";
@@ -56,7 +56,7 @@ export class ServerSession {
   constructor(connection: Http2Connection, owner: SessionOwner) {
     this.#owner = owner;
     this.#connection = connection;
-    this.peer = peerOf(connection.socket);
+    this.peer = callPeerOf(connection.socket);
     this.messageBytesMax = owner.messageBytesMax;
     this.deadlines = owner.deadlines;
     this.memory = new MemoryBudget(owner.connectionMemoryBytesMax, owner.memory);

@@ -17,7 +17,7 @@ import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
 import type { Method, MethodKind } from "./method.ts";
-import { peerOf } from "./peer.ts";
+import { callPeerOf } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
@@ -92,6 +92,7 @@ export class RpcServer {
    * everything.
    */
   readonly #lingering = new Set<Socket>();
+  readonly #connectionsBySocket = new WeakMap<Socket, Http2Connection>();
   #sweep: NodeJS.Timeout | undefined;
   #isClosing = false;
   readonly #onEmpty: (() => void)[] = [];
@@ -159,7 +160,8 @@ export class RpcServer {
       socket.destroy();
       return;
     }
-    peerOf(socket);
+    // The peer is noted now, while the address is known and the certificate is the verified one.
+    callPeerOf(socket);
     if (this.#sweep === undefined) {
       this.#sweep = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits, this.#owner.requestTimeoutMs));
       this.#sweep.unref();
@@ -188,6 +190,11 @@ export class RpcServer {
         this.#toHttp1(socket, read);
       },
     );
+  }
+
+  /** Asks a client of HTTP/2 to make its further calls on another connection. Open calls go on. */
+  drain(socket: Socket): void {
+    this.#connectionsBySocket.get(socket)?.drain();
   }
 
   /**
@@ -282,6 +289,7 @@ export class RpcServer {
     const connection = new Http2Connection({ socket, isServer: true, limits: this.#limits, turn: this.#turn, events });
     session = new ServerSession(connection, this.#owner);
     this.#connections.set(connection, { clock: new ConnectionClock(connection, performance.now()), session });
+    this.#connectionsBySocket.set(socket, connection);
     if (rest.length > 0) connection.receive(rest);
     if (this.#isClosing) connection.drain();
   }

@@ -13,7 +13,7 @@ import { isFromOwnPage } from "./origin-guard.ts";
 type Head = Pick<HttpCall, "host" | "isSecure" | "header" | "peer">;
 
 /** The headers and the peer of a request, as a call of gRPC would have them. */
-export class Credentials implements Pick<CallContext, "header" | "peer"> {
+export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
   readonly #head: Head;
 
   constructor(head: Head) {
@@ -28,13 +28,20 @@ export class Credentials implements Pick<CallContext, "header" | "peer"> {
     const head = this.#head;
     const given = head.header(`grpc-metadata-${name}`);
     if (name !== "authorization") return given;
-    return head.header(name) ?? given ?? protocolTokenOf(head) ?? cookieTokenOf(head);
+    return head.header(name) ?? given ?? protocolTokenOf(head) ?? cookieTokenOf(head) ?? foreignCertificateOf(head);
   }
 
   get peer(): CallPeer {
-    const { peer } = this.#head;
-    return peer.certificate === undefined || isFromOwnPage(this.#head) ? peer : { address: peer.address, certificate: undefined };
+    return this.#head.peer;
   }
+}
+
+/**
+ * Returns a bad token if a foreign page has made the browser show its certificate. A token counts
+ * before a certificate, so the request is refused.
+ */
+function foreignCertificateOf(head: Head): string | undefined {
+  return head.peer.certificate === undefined || isFromOwnPage(head) ? undefined : "";
 }
 
 /** Reads the token of `new WebSocket(url, ["Bearer", token])`. Browsers allow no other header. */
@@ -48,6 +55,14 @@ function protocolTokenOf(head: Head): string | undefined {
  */
 function cookieNameOf({ isSecure }: Pick<Head, "isSecure">): string {
   return isSecure ? "__Host-d-engine-token" : "d-engine-token";
+}
+
+/** Returns the header Set-Cookie that keeps a token until the browser is closed, or removes it. */
+export function cookieOf(head: Head, token: string | undefined): string {
+  // Behind a proxy that ends TLS, only the origin tells that the browser uses it.
+  const isSecure = head.isSecure || head.header("origin")?.startsWith("https:") === true;
+  const attributes = ["Path=/", "HttpOnly", "SameSite=Strict", ...(isSecure ? ["Secure"] : [])];
+  return [`${cookieNameOf(head)}=${token ?? ""}`, ...attributes, ...(token === undefined ? ["Max-Age=0"] : [])].join("; ");
 }
 
 function cookieTokenOf(head: Head): string | undefined {

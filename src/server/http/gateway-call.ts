@@ -17,7 +17,7 @@ import {
   type MessageListener,
 } from "../../rpc/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
-import { Credentials } from "./credentials.ts";
+import { HttpCredentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 
 /** Why a call ends early. */
@@ -76,7 +76,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
   );
   readonly #method: ServedMethod;
   readonly #call: HttpCall;
-  readonly #credentials: Credentials;
+  readonly #credentials: HttpCredentials;
   readonly #controller = new AbortController();
   readonly #onFault: FaultListener;
   readonly #cancelled: ((reason: RpcError) => void)[] = [];
@@ -89,7 +89,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     this.#onFault = onFault;
     this.#method = method;
     this.#call = call;
-    this.#credentials = new Credentials(call);
+    this.#credentials = new HttpCredentials(call);
     const timeoutMs = timeoutOf(call);
     if (timeoutMs <= TIMER_MS_MAX) this.#timer = setTimeout(() => this.#giveUp(DEADLINE), timeoutMs).unref();
     if (method.paths.some((path) => ENDLESS.has(path))) call.onHalfClosed(() => this.#giveUp(HALF_CLOSED));

@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
-import { peerOf, type CallPeer, type HttpExchange } from "../../rpc/index.ts";
+import { callPeerOf, type CallPeer, type HttpExchange } from "../../rpc/index.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
 
@@ -123,7 +123,7 @@ export class Http1Head {
     ({ path: this.path, query: this.query } = targetOf(request.url ?? "/"));
     this.host = request.headers.host ?? "";
     this.isSecure = request.socket instanceof TLSSocket;
-    this.peer = peerOf(request.socket);
+    this.peer = callPeerOf(request.socket);
     this.#request = request;
   }
 
@@ -150,6 +150,8 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
+    // After the response has closed, nobody would give these bytes back.
+    if (this.#response.destroyed) return;
     const bytes = Buffer.from(body);
     this.#unsent.add(bytes.length);
     this.#response.writeHead(status, { ...headers, "content-length": String(bytes.length) });

@@ -9,19 +9,19 @@ import type { Duplex } from "node:stream";
 import { TLSSocket } from "node:tls";
 import { setTimeout } from "node:timers/promises";
 import type { WebSocket } from "ws";
-import { FewAtATime, type Backend, type ServedMethod } from "../../api/index.ts";
-import type { HttpExchange } from "../../rpc/index.ts";
+import type { ServedMethod } from "../../api/index.ts";
+import { callPeerOf, RpcError, type HttpExchange } from "../../rpc/index.ts";
 import { EngineError } from "../../errors.ts";
 import type { FaultListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
 import { Gateway } from "./gateway.ts";
 import { refuse } from "./http1-server.ts";
 import { collectHttp1, Http2Call, targetOf, type HttpCall } from "./http-call.ts";
-import type { Metrics } from "../metrics.ts";
+import { respondError } from "./http-errors.ts";
 import { refusalOf, type GuardOptions } from "./origin-guard.ts";
-import { handleKeys, isKeysPath, respondError } from "./keys.ts";
 import { Pipeline } from "./pipeline.ts";
-import { handleProbe } from "./probes.ts";
+import type { Routes } from "./routes.ts";
+import type { Strangers } from "../strangers.ts";
 import { UnsentAnswers } from "./unsent-answers.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
 import { declineUpgrade, isWebSocket, WebSockets } from "./web-socket.ts";
@@ -30,8 +30,6 @@ const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-opti
 
 /** How many times larger a request may be as JSON than over gRPC. */
 export const JSON_FACTOR = 2;
-/** The number of pages of lists that are read and written at a time. */
-const LISTED_MAX = 4;
 /**
  * Answers in JSON may use this part of the memory for unread answers, because each one also leaves
  * texts behind that V8 has not collected yet. The longest single answer still fits: it has half of
@@ -41,23 +39,21 @@ const JSON_SHARE = 3 / 4;
 
 /** The plain HTTP of one front end. */
 export class HttpFront {
-  readonly #backend: Backend;
+  readonly #routes: Routes;
+  readonly #strangers: Strangers;
   readonly #onFault: FaultListener;
   readonly #gateway: Gateway | undefined;
-  readonly #metrics: Metrics;
   readonly #guard: GuardOptions;
   readonly #bodies: BodyBudget;
   readonly #answers: UnsentAnswers;
   readonly #webSockets: WebSockets;
-  /** Limits the pages in memory, because a page may be six times larger as JSON. */
-  readonly #listed = new FewAtATime(LISTED_MAX);
   readonly #underWay = new Set<ServerResponse | WebSocket>();
   readonly #pipelines = new WeakMap<Socket, Pipeline>();
 
   constructor(parts: {
-    readonly backend: Backend;
+    readonly routes: Routes;
+    readonly strangers: Strangers;
     readonly methods: readonly ServedMethod[];
-    readonly metrics: Metrics;
     readonly options: ResolvedServeOptions;
     readonly clientUrls: () => readonly string[];
     readonly bodiesBytesMax: number;
@@ -65,11 +61,11 @@ export class HttpFront {
     readonly answersBytesMax: number;
     readonly onFault: FaultListener;
   }) {
-    const { backend, methods, metrics, options, clientUrls, bodiesBytesMax, answersBytesMax, onFault } = parts;
-    this.#backend = backend;
+    const { methods, options, clientUrls, bodiesBytesMax, answersBytesMax, onFault } = parts;
+    this.#routes = parts.routes;
+    this.#strangers = parts.strangers;
     this.#onFault = onFault;
     this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.requestBytesMax, onFault);
-    this.#metrics = metrics;
     this.#guard = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
     this.#bodies = new BodyBudget(JSON_FACTOR * options.requestBytesMax, bodiesBytesMax);
     this.#answers = new UnsentAnswers(Math.ceil(answersBytesMax * JSON_SHARE));
@@ -78,6 +74,7 @@ export class HttpFront {
 
   onHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
+    if (this.#strangers.isAskedToLeave(callPeerOf(socket))) response.setHeader("connection", "close");
     let pipeline = this.#pipelines.get(socket);
     if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#bodies)));
     pipeline.add(response, () => {
@@ -137,32 +134,12 @@ export class HttpFront {
     if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
     this.#route(call).catch((error: unknown) => {
       // A path may have a key in it, which does not belong in the log.
-      if (!EngineError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
-      try {
-        respondError(call, error);
-      } catch {
-        endQuietly(call);
-      }
+      if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
+      respondError(call, error);
     });
   }
 
-  async #route(call: HttpCall): Promise<void> {
-    const { path } = call;
-    if (this.#gateway?.has(path) === true) return this.#gateway.handle(call);
-    if (isKeysPath(path)) return handleKeys(this.#backend, call, this.#listed);
-    if (path === "/metrics" && call.method !== "GET" && call.method !== "HEAD")
-      return call.respond(405, { ...TEXT, allow: "GET" }, "Method Not Allowed\n");
-    if (path === "/metrics") return call.respond(200, { "content-type": this.#metrics.contentType }, await this.#metrics.text());
-    if (await handleProbe(this.#backend, call)) return;
-    call.respond(404, TEXT, "Not Found\n");
-  }
-}
-
-/** Ends an answer that has begun and cannot be completed. The client may be gone. */
-function endQuietly(call: HttpCall): void {
-  try {
-    call.end();
-  } catch {
-    // The answer had already ended.
+  #route(call: HttpCall): Promise<void> {
+    return this.#gateway?.has(call.path) === true ? this.#gateway.handle(call) : this.#routes.answer(call);
   }
 }

@@ -6,11 +6,13 @@
  */
 import { isUtf8 } from "node:buffer";
 import { shownBytes, shownKeyValue } from "../../client/decoded-kv.ts";
+import type { Admitted } from "./guarded-call.ts";
+import { errorBodyOf } from "./http-errors.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
-import type { Consistency, KeyValue, ReadOptions } from "../../client/kv.ts";
+import type { Consistency, KeyValue, ReadOptions, Target } from "../../client/kv.ts";
 import type { Client } from "../../client/client.ts";
 import type { WatchBatch } from "../../client/watch.ts";
-import { prefixRange, unpack, type Backend, type FewAtATime } from "../../api/index.ts";
+import { prefixRange, unpack, type Backend, type FewAtATime, type Need } from "../../api/index.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 
 const LIST_LIMIT = 1_000;
@@ -18,39 +20,38 @@ const PROGRESS_MS = 15_000;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
 
-/** Tells whether the path belongs to this interface. */
-export function isKeysPath(path: string): boolean {
-  return path === "/kv" || path.startsWith(PREFIX);
-}
-
-/** Answers a request. `listed` limits the pages of lists that are read at a time. */
-export async function handleKeys(backend: Backend, call: HttpCall, listed: FewAtATime): Promise<void> {
-  const { client } = backend;
-  const key = decodeKey(call.path.slice(PREFIX.length));
-  const isPrefix = call.query.has("prefix");
-  if (key.length === 0 && !isPrefix) throw invalidArgument("path", "it must be /kv/KEY, or /kv/?prefix for all keys");
-  switch (call.method) {
-    case "GET":
-    case "HEAD":
-      if (isWatch(call)) return watch(client, call, key, isPrefix);
-      return isPrefix ? list({ backend, listed }, call, key) : get(client, call, key);
-    case "PUT":
-      return put(client, call, key);
-    case "DELETE": {
-      const { deleted, revision } = await client.delete(isPrefix ? rangeOf(key) : key);
-      return call.respond(200, JSON_TYPE, json({ deleted, revision }));
-    }
-    default:
-      return call.respond(
-        405,
-        { ...JSON_TYPE, allow: "GET, HEAD, PUT, DELETE" },
-        json({ error: "the method must be GET, PUT or DELETE" }),
-      );
-  }
-}
-
-function isWatch(call: HttpCall): boolean {
+/** Tells whether a GET asks for a stream of events. */
+export function isWatch(call: HttpCall): boolean {
   return call.query.has("watch") || call.header("accept") === "text/event-stream";
+}
+
+/** Tells whether a request is about all keys with a prefix. */
+export function isList(call: HttpCall): boolean {
+  return call.query.has("prefix");
+}
+
+/** Returns a function that says what a request needs. That throws INVALID_ARGUMENT without a key. */
+export function needsOfKeys(kind: "read" | "write"): (call: HttpCall) => readonly Need[] {
+  return (call) => {
+    const key = keyOf(call);
+    return [{ kind, where: isList(call) && call.method !== "PUT" ? prefixRange(key, { limit: 0, revision: 0 }).interval : key }];
+  };
+}
+
+function keyOf(call: HttpCall): Uint8Array {
+  const key = decodeKey(call.path.slice(PREFIX.length));
+  if (key.length === 0 && !isList(call)) throw invalidArgument("path", "it must be /kv/KEY, or /kv/?prefix for all keys");
+  return key;
+}
+
+function targetOf(call: HttpCall): Target {
+  return isList(call) ? rangeOf(keyOf(call)) : keyOf(call);
+}
+
+/** Answers a DELETE. */
+export async function deleteKeys(client: Client, call: HttpCall): Promise<void> {
+  const { deleted, revision } = await client.delete(targetOf(call));
+  call.respond(200, JSON_TYPE, json({ deleted, revision }));
 }
 
 /** Returns the bytes of a path. %XX can be any byte. */
@@ -80,8 +81,9 @@ function readOptionsOf(call: HttpCall): ReadOptions {
   };
 }
 
-async function get(client: Client, call: HttpCall, key: Uint8Array): Promise<void> {
-  const kv = await client.get(key, readOptionsOf(call));
+/** Answers a GET of one key. */
+export async function getKey(client: Client, call: HttpCall): Promise<void> {
+  const kv = await client.get(keyOf(call), readOptionsOf(call));
   if (kv === undefined) return call.respond(404, JSON_TYPE, json({ error: "there is no such key" }));
   if (call.query.has("json")) return call.respond(200, JSON_TYPE, json(kvJson(kv)));
   const { value } = kv;
@@ -91,6 +93,8 @@ async function get(client: Client, call: HttpCall, key: Uint8Array): Promise<voi
       "content-type": isUtf8(value) ? "text/plain; charset=utf-8" : "application/octet-stream",
       // This keeps browsers from showing the value as a page.
       "x-content-type-options": "nosniff",
+      // A cache that several users share must not keep what a cookie has allowed.
+      "cache-control": "private, no-cache",
       etag: `"${kv.modRevision}"`,
       "x-create-revision": String(kv.createRevision),
       "x-mod-revision": String(kv.modRevision),
@@ -100,21 +104,21 @@ async function get(client: Client, call: HttpCall, key: Uint8Array): Promise<voi
   );
 }
 
-async function list(
-  { backend, listed }: { readonly backend: Backend; readonly listed: FewAtATime },
-  call: HttpCall,
-  prefix: Uint8Array,
-): Promise<void> {
+/** Answers a GET of a prefix. `listed` limits the pages of lists that are read at a time. */
+export async function listKeys(backend: Backend, { call, context, caller }: Admitted, listed: FewAtATime): Promise<void> {
+  const prefix = keyOf(call);
   const asked = Number(call.query.get("limit") ?? LIST_LIMIT);
   if (!Number.isInteger(asked) || asked < 1) throw invalidArgument("limit", `it must be an integer from 1 to ${LIST_LIMIT}`);
   const limit = Math.min(asked, LIST_LIMIT);
-  const { count, revision } = await backend.client.range(rangeOf(prefix), { ...readOptionsOf(call), limit: 1, keysOnly: true });
+  const { count, revision } = await backend.clientOf(caller).range(rangeOf(prefix), { ...readOptionsOf(call), limit: 1, keysOnly: true });
   let text = `${json({ revision, count, more: count > limit })
     .trimEnd()
     .slice(0, -1)},"kvs":[`;
-  let isGone = false;
-  call.onGone(() => (isGone = true));
+  let cancellation: Error | undefined;
+  context.onCancel((reason) => (cancellation = reason));
   const encode = (page: Parameters<typeof unpack>[0], isLast: boolean): Buffer => {
+    // The right may have ended while the page was read.
+    if (cancellation !== undefined) throw cancellation;
     text += unpack(page)
       .map((kv) => JSON.stringify(shownKeyValue(kv)))
       .join(",");
@@ -135,7 +139,7 @@ async function list(
     // The values may be large. So a page is read and sent at a time, as fast as the client takes
     // it. Nothing else is kept in memory while the client reads.
     const writeNext = async (): Promise<boolean> => {
-      if (isGone) return false;
+      if (cancellation !== undefined) return false;
       const piece = await pieces.next();
       if (piece.done !== true) call.write(piece.value);
       return piece.done !== true;
@@ -148,45 +152,49 @@ async function list(
   }
 }
 
-async function put(client: Client, call: HttpCall, key: Uint8Array): Promise<void> {
+/** Answers a PUT. */
+export async function putKey(client: Client, call: HttpCall): Promise<void> {
   const ttlMs = call.query.get("ttlMs");
-  const { revision } = await client.put(key, call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
+  const { revision } = await client.put(keyOf(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
   call.respond(200, { ...JSON_TYPE, etag: `"${revision}"` }, json({ revision }));
 }
 
-async function watch(client: Client, call: HttpCall, key: Uint8Array, isPrefix: boolean): Promise<void> {
+/** Answers with a stream of events. If the right to read ends, the last event says so. */
+export async function watchKeys({ client }: Backend, { call, context }: Admitted): Promise<void> {
   // A browser that was cut off sends the last revision that it has seen.
   const seen = call.header("last-event-id") ?? "";
   const from = call.query.get("revision");
   const fromRevision = /^\d+$/.test(seen) ? Number(seen) + 1 : from === null ? undefined : Number(from);
-  let isGone = false;
+  let cancellation: Error | undefined;
   let stop = (): void => {};
-  call.onGone(() => {
-    isGone = true;
+  context.onCancel((reason) => {
+    cancellation = reason;
     stop();
   });
   if (fromRevision !== undefined) await checkHistory(client, fromRevision);
   // While another answer of this connection is being sent, the watch would only collect events.
   await call.drained();
-  if (isGone) return;
-  const watched = client.watch(isPrefix ? rangeOf(key) : key, {
+  if (cancellation !== undefined) throw cancellation;
+  const watched = client.watch(targetOf(call), {
     prevKv: call.query.has("prevKv"),
     progressMs: PROGRESS_MS,
     fromRevision,
   });
   stop = (): void => void watched.close();
-  const { revision } = await watched.ready();
+  const { revision } = await watched.ready().catch((error: unknown) => Promise.reject(cancellation ?? (error as Error)));
   call.onHalfClosed(stop);
   call.begin(200, { "content-type": "text/event-stream", "cache-control": "no-store", "x-revision": String(revision) });
   try {
     call.write(": watching\n\n");
     for await (const batch of watched) {
+      if (cancellation !== undefined) break;
       if (!call.write(eventsOf(batch))) await call.drained();
     }
+    if (cancellation !== undefined) throw cancellation;
   } catch (error) {
-    call.write(`event: error\ndata: ${json(errorBody(error))}\n\n`);
+    call.write(`event: error\ndata: ${json(errorBodyOf(cancellation ?? error))}\n\n`);
   } finally {
-    if (!isGone) call.end();
+    call.end();
   }
 }
 
@@ -229,44 +237,6 @@ function before(kv: KeyValue | undefined): object {
 
 function kvJson(kv: KeyValue): object {
   return shownKeyValue({ ...kv, key: kv.keyBytes, value: kv.value });
-}
-
-/** Answers with an error of the engine. */
-export function respondError(call: HttpCall, error: unknown): void {
-  const body = errorBody(error);
-  call.respond(EngineError.is(error) ? statusOf(error) : 500, JSON_TYPE, json(body));
-}
-
-function errorBody(error: unknown): object {
-  if (!EngineError.is(error)) return { error: "internal error" };
-  return { error: error.message, code: error.code, mayHaveApplied: error.mayHaveApplied };
-}
-
-function statusOf(error: EngineError): number {
-  switch (error.code) {
-    case "INVALID_ARGUMENT":
-    case "FUTURE_REVISION":
-      return 400;
-    case "PERMISSION_DENIED":
-      return 403;
-    case "NOT_FOUND":
-      return 404;
-    case "COMPACTED":
-      return 410;
-    case "OVERLOADED":
-      return 429;
-    case "NO_SPACE":
-      return 507;
-    case "TIMEOUT":
-      return 504;
-    case "UNSUPPORTED":
-      return 501;
-    case "UNAVAILABLE":
-    case "CLOSED":
-      return 503;
-    default:
-      return 500;
-  }
 }
 
 function json(value: object): string {

@@ -24,27 +24,13 @@ const CHECKS: Readonly<Record<string, Check>> = {
 const LIVE = ["serializable_read"];
 const READY = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
 
-/** Answers a probe. Returns false if the path is not a probe. */
-export async function handleProbe(backend: Backend, call: HttpCall): Promise<boolean> {
-  const { path } = call;
-  const [, root, name, ...more] = path.split("/");
-  if (more.length > 0 || (name !== undefined && root !== "livez" && root !== "readyz")) return false;
-  if (root !== "health" && root !== "livez" && root !== "readyz" && root !== "version") return false;
-  if (call.method !== "GET" && call.method !== "HEAD") {
-    call.respond(405, { ...TEXT, allow: "GET" }, "Method Not Allowed\n");
-    return true;
-  }
-  if (root === "version") {
-    call.respond(200, JSON_TYPE, JSON.stringify({ etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION, storage: ETCD_VERSION }));
-  } else if (root === "health") {
-    await health(backend, call);
-  } else {
-    await checks(backend, call, root, name);
-  }
-  return true;
+/** Answers /version. */
+export function answerVersion(call: HttpCall): void {
+  call.respond(200, JSON_TYPE, JSON.stringify({ etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION, storage: ETCD_VERSION }));
 }
 
-async function health(backend: Backend, call: HttpCall): Promise<void> {
+/** Answers /health. */
+export async function answerHealth(backend: Backend, call: HttpCall): Promise<void> {
   const { query } = call;
   const excluded = query.getAll("exclude");
   const reason = await unhealthy(backend, query.get("serializable") === "true", excluded);
@@ -76,7 +62,9 @@ function linearizableRead(backend: Backend): Promise<string | undefined> {
   });
 }
 
-async function checks(backend: Backend, call: HttpCall, root: "livez" | "readyz", name: string | undefined): Promise<void> {
+/** Answers /livez and /readyz, and a single check below them. */
+export async function answerChecks(backend: Backend, call: HttpCall): Promise<void> {
+  const [, root, name] = call.path.split("/");
   const all = root === "livez" ? LIVE : READY;
   if (name !== undefined && name !== "" && !all.includes(name)) return call.respond(404, TEXT, "Not Found\n");
   const excluded = call.query.getAll("exclude");

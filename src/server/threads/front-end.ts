@@ -15,6 +15,8 @@ import { RareLines } from "../../host/rare-lines.ts";
 import type { FaultListener } from "../http/gateway-call.ts";
 import { HttpFront, JSON_FACTOR } from "../http/http-front.ts";
 import { createHttp1Server } from "../http/http1-server.ts";
+import { Routes } from "../http/routes.ts";
+import { Strangers } from "../strangers.ts";
 import { Listeners } from "../listeners.ts";
 import { DescriptorReserve, openFilesMax } from "../open-files.ts";
 import { Metrics } from "../metrics.ts";
@@ -41,9 +43,10 @@ const ERROR_LENGTH_MAX = 2_000;
 
 /** A front end. It does not listen anywhere until open() is called. */
 export class FrontEnd {
-  readonly metrics: Metrics;
   /** The memory of the metrics, for the front ends of other threads. */
   readonly counts: SharedArrayBuffer;
+  readonly metrics: Metrics;
+  readonly routes: Routes;
   readonly #api: Api;
   readonly #front: HttpFront;
   readonly #rpc: RpcServer;
@@ -72,13 +75,22 @@ export class FrontEnd {
     const logins = new Logins(backend.internals.gate, options.auth, { frontEnds: place.frontEnds, log });
     this.#api = createApi(backend, logins, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
     this.counts = place.counts ?? createCallCounts(this.#api.methods.length, place.frontEnds);
-    this.metrics = new Metrics(backend, new CallCounts(this.counts, place));
-    const methods = this.#api.methods.map((method) => this.metrics.counted(method));
+    const metrics = new Metrics(backend, new CallCounts(this.counts, place));
+    this.metrics = metrics;
+    const methods = this.#api.methods.map((method) => metrics.counted(method));
     const memory = memoryOf(options, place.frontEnds);
+    const connectionsMax = Math.ceil(options.connectionsMax / place.frontEnds);
+    const strangers = new Strangers({
+      countMax: Math.ceil(connectionsMax / 2),
+      isAuthEnabled: () => backend.internals.gate.accounts.isEnabled,
+      askToLeave: (socket) => this.#rpc.drain(socket),
+    });
+    backend.onUserCall = (peer) => strangers.welcome(peer);
+    this.routes = new Routes({ backend, logins, methods, metrics, metricsAccess: options.http?.metrics ?? "open" });
     this.#front = new HttpFront({
-      backend,
+      routes: this.routes,
+      strangers,
       methods,
-      metrics: this.metrics,
       options,
       clientUrls,
       bodiesBytesMax: memory.requestsBytesMax,
@@ -86,7 +98,6 @@ export class FrontEnd {
       onFault,
     });
     this.#http1 = options.http === undefined ? undefined : this.#createHttp1();
-    const connectionsMax = Math.ceil(options.connectionsMax / place.frontEnds);
     this.#rpc = createRpcServer({
       methods,
       options,
@@ -99,7 +110,7 @@ export class FrontEnd {
       const message = "connections are refused: the last file descriptors of the process are kept for the node";
       log("warn", message, { openFilesMax: openFilesMax() ?? 0 });
     });
-    this.#listeners = new Listeners(this.#rpc, { connectionsMax, hasHttp: this.#http1 !== undefined, reserve });
+    this.#listeners = new Listeners(this.#rpc, { connectionsMax, hasHttp: this.#http1 !== undefined, reserve, strangers });
     this.#tls = options.tls;
   }
 

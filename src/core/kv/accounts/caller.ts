@@ -27,6 +27,8 @@ export interface CallerFacts {
 export interface Caller extends CallerFacts {
   /** The caller as it stands in a batch. Equal callers have equal texts. */
   readonly text: string;
+  /** Where the call comes from, if there is an audit log. It does not go into the batch. */
+  readonly address?: string;
 }
 
 const WITHOUT_ROOT = 1;

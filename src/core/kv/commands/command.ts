@@ -236,6 +236,16 @@ export class CommandBatch {
     return this.#end - BATCH_PREFIX_BYTES + (this.#callers?.bytes ?? 0);
   }
 
+  /** The operation of the command that was just added. */
+  get lastOp(): number {
+    return this.#shape.op;
+  }
+
+  /** Returns a view of the command that was just added. */
+  lastCommand(): Uint8Array {
+    return this.#buffer.subarray(this.#end - this.#shape.length, this.#end);
+  }
+
   /** Says who has called for the last command. All other commands are the application's. */
   calledBy(caller: Caller): void {
     (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);

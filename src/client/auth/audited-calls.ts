@@ -1,0 +1,242 @@
+/**
+ * Tells the audit log what calls have done. Every change of data and accounts is a command, whichever
+ * way it has come in. So changes are described here, from the bytes of their commands.
+ */
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { bytesOfMapKey } from "../../core/bytes.ts";
+import { readAccountChange, type AccountChange } from "../../core/kv/accounts/account-change.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Need } from "../../core/kv/accounts/judge.ts";
+import * as command from "../../core/kv/commands/command.ts";
+import { needsOfCommand, needsOfTxn } from "../../core/kv/commands/command-needs.ts";
+import { readTxn } from "../../core/kv/commands/txn-codec.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+import type { ClusterChange } from "../../core/raft/membership.ts";
+import { EngineError } from "../../errors.ts";
+import type { FromNode, ToNode } from "../../node/context/boundary.ts";
+import { AUDIT_KEY_BYTES_MAX, type AuditEvent, type AuditKey } from "../audit/audit-line.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
+import type { WriteWaiter } from "../calls/call-sender.ts";
+import { refusalError } from "../calls/refusal-errors.ts";
+
+/** What is known of a call before it has ended. */
+interface Described extends Pick<AuditEvent, "operation" | "keys" | "about"> {
+  /** The keys that are written if the comparisons hold, and if they do not. No keys mean no change. */
+  readonly written?: { readonly success: readonly AuditKey[]; readonly failure: readonly AuditKey[] };
+  /** The call changes no key and no account. It gets a line only if it is denied. */
+  readonly isRoutine?: boolean;
+}
+
+/** Operations have the names of etcd's methods, where etcd has one. */
+const COMMAND_NAMES: Readonly<Record<number, string>> = {
+  [command.OP_PUT]: "Put",
+  [command.OP_DELETE_KEY]: "DeleteRange",
+  [command.OP_DELETE_RANGE]: "DeleteRange",
+  [command.OP_COMPARE_AND_SWAP]: "CompareAndSwap",
+  [command.OP_INCREMENT]: "Increment",
+  [command.OP_TXN]: "Txn",
+  [command.OP_COMPACT]: "Compact",
+  [command.OP_LEASE_GRANT]: "LeaseGrant",
+  [command.OP_LEASE_REVOKE]: "LeaseRevoke",
+};
+
+const ACCOUNT_NAMES: Readonly<Record<AccountChange["kind"], string>> = {
+  enable: "AuthEnable",
+  disable: "AuthDisable",
+  addUser: "UserAdd",
+  changePassword: "UserChangePassword",
+  deleteUser: "UserDelete",
+  grantRole: "UserGrantRole",
+  revokeRole: "UserRevokeRole",
+  addRole: "RoleAdd",
+  deleteRole: "RoleDelete",
+  grantPermission: "RoleGrantPermission",
+  revokePermission: "RoleRevokePermission",
+  logIn: "Authenticate",
+};
+
+const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {
+  add: "MemberAdd",
+  remove: "MemberRemove",
+  update: "MemberUpdate",
+  promote: "MemberPromote",
+  demote: "MemberDemote",
+  replace: "MemberReplace",
+  repair: "MemberRepair",
+  finishUpgrade: "FinishUpgrade",
+};
+
+const QUESTION_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
+  read: "Range",
+  range: "Range",
+  readTxn: "Txn",
+  lease: "LeaseTimeToLive",
+  leases: "LeaseLeases",
+  members: "MemberList",
+  inspect: "Status",
+  hash: "HashKV",
+  backup: "Snapshot",
+  accounts: "UserList",
+  authors: "History",
+};
+
+/** Notes an error if it denies the call. Others are left out, because the call has changed nothing. */
+export function auditDenial(
+  audit: AuditLog | undefined,
+  call: { readonly caller: Caller; readonly operation: string; readonly needs: readonly Need[] },
+  error: unknown,
+): void {
+  if (audit !== undefined && EngineError.is(error))
+    noteError(audit, call.caller, { operation: call.operation, keys: keysOf(call.needs), isRoutine: true }, error);
+}
+
+/**
+ * Returns a waiter that also notes the result of the last command of a batch. Of the application's
+ * commands, only changes of accounts are noted.
+ */
+export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, waiter: WriteWaiter, caller?: Caller): WriteWaiter {
+  if (caller === undefined && batch.lastOp !== command.OP_ACCOUNTS) return waiter;
+  const [described] = describeCommands(batch.lastCommand());
+  let isNoted = false;
+  return {
+    take: (reader) => {
+      isNoted = true;
+      noteResult(audit, caller, described!, reader);
+      waiter.take(reader);
+    },
+    reject: (error) => {
+      // A waiter whose take() has thrown is rejected, although its command was applied.
+      if (!isNoted) noteError(audit, caller, described!, error);
+      waiter.reject(error);
+    },
+  };
+}
+
+/** A call that is sent as a message of its own. One of its methods must be called, once. */
+export class AuditedCall {
+  readonly #audit: AuditLog;
+  readonly #caller: Caller;
+  readonly #parts: readonly Described[];
+
+  /** It must be made before the message is sent, because the bytes then move to the node. */
+  constructor(audit: AuditLog, caller: Caller, message: ToNode, needs: readonly Need[]) {
+    this.#audit = audit;
+    this.#caller = caller;
+    this.#parts = describeCall(message, needs);
+  }
+
+  onAnswer(answer: FromNode): void {
+    const reader = answer.kind === "written" ? new ResultReader(answer.results) : undefined;
+    for (const part of this.#parts) if (reader?.next() !== false) noteResult(this.#audit, this.#caller, part, reader);
+  }
+
+  onError(error: EngineError): void {
+    for (const part of this.#parts) noteError(this.#audit, this.#caller, part, error);
+  }
+
+  /** The caller does not wait for the answer. That must not hide a change. */
+  onCancel(): void {
+    this.onError(new EngineError("ABORTED", "the call was given up", { reason: undefined }, { mayHaveApplied: true }));
+  }
+}
+
+function noteResult(audit: AuditLog, caller: Caller | undefined, call: Described, reader: ResultReader | undefined): void {
+  if (reader?.refusal !== undefined) return noteError(audit, caller, call, refusalError(reader.refusal));
+  const keys = call.written?.[reader?.succeeded === true ? "success" : "failure"];
+  if (call.isRoutine === true || keys?.length === 0) return;
+  const { operation, about } = call;
+  const [user, address] = [caller?.user || undefined, caller?.address];
+  audit.record({ user, address, operation, keys: keys ?? call.keys, about, revision: reader?.revision, outcome: "ok" });
+}
+
+function noteError(audit: AuditLog, caller: Caller | undefined, call: Described, { code, mayHaveApplied }: EngineError): void {
+  const denial = code === "PERMISSION_DENIED" ? "denied" : code === "UNAUTHENTICATED" ? "unauthenticated" : undefined;
+  if (call.isRoutine === true && denial === undefined) return;
+  const { operation, keys, about } = call;
+  const outcome = denial ?? (mayHaveApplied ? "unknown" : "failed");
+  audit.record({ user: caller?.user || undefined, address: caller?.address, operation, keys, about, outcome, code });
+}
+
+function describeCall(message: ToNode, needs: readonly Need[]): readonly Described[] {
+  if (message.kind === "write") return describeCommands(message.record.subarray(BATCH_PREFIX_BYTES));
+  if (message.kind === "moveLeader")
+    return [{ operation: "MoveLeader", about: message.to === undefined ? undefined : { member: message.to } }];
+  if (message.kind !== "changeMember")
+    return [{ operation: QUESTION_NAMES[message.kind] ?? message.kind, keys: keysOf(needs), isRoutine: true }];
+  const { change } = message;
+  const about = {
+    ...("id" in change ? { member: change.id } : {}),
+    ...("by" in change ? { by: change.by } : {}),
+    ...("peerAddress" in change ? { peerAddress: change.peerAddress } : {}),
+  };
+  return [{ operation: CLUSTER_NAMES[change.what], about }];
+}
+
+/** The commands were checked when they were packed or received. */
+function describeCommands(commands: Uint8Array): readonly Described[] {
+  const described: Described[] = [];
+  const reader = new command.CommandReader();
+  reader.open(commands, FEATURE_LEVEL);
+  while (reader.next() !== "end") described.push(describeCommand(reader));
+  return described;
+}
+
+function describeCommand(reader: command.CommandReader): Described {
+  const { op } = reader;
+  const change = op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
+  if (change !== undefined) return describeChange(change);
+  const operation = COMMAND_NAMES[op];
+  if (operation === undefined) return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
+  if (op === command.OP_COMPACT) return { operation, about: { before: String(reader.number(0)) } };
+  const txn = op === command.OP_TXN ? readTxn(reader.value()) : undefined;
+  if (typeof txn === "object") {
+    const [success, failure] = [txn.success, txn.failure].map((ops) =>
+      keysOf(needsOfTxn({ ...txn, compare: [], success: ops, failure: [] }).filter(({ kind }) => kind === "write")),
+    );
+    return { operation, keys: keysOf(needsOfTxn(txn)), written: { success: success!, failure: failure! } };
+  }
+  const keys = keysOf(needsOfCommand(reader));
+  const about = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
+  return { operation, keys, about, ...(op === command.OP_COMPARE_AND_SWAP ? { written: { success: keys, failure: [] } } : {}) };
+}
+
+/** Picks fields one by one, so that a hash or a digest cannot get through. */
+function describeChange(change: AccountChange): Described {
+  const grants = "grant" in change ? [change.grant] : "grants" in change ? change.grants : [];
+  const bounds = "key" in change ? [[change.key, change.end] as const] : grants.map(([, key, end]) => [key, end] as const);
+  const about = {
+    ...("user" in change ? { user: change.user } : {}),
+    ...("role" in change ? { role: change.role } : {}),
+    ...("roles" in change && change.roles.length > 0 ? { roles: change.roles.join(",") } : {}),
+    ...(grants.length > 0 ? { access: grants.map(([access]) => access).join(",") } : {}),
+  };
+  return {
+    operation: ACCOUNT_NAMES[change.kind],
+    keys: bounds.map(([key, end]) => ({ key: bytesOfMapKey(key), end: end === "" ? undefined : bytesOfMapKey(end) })),
+    about: Object.keys(about).length === 0 ? undefined : about,
+    // The login itself is noted by the service that has checked the password.
+    isRoutine: change.kind === "logIn",
+  };
+}
+
+const NO_END = Uint8Array.of(0);
+
+/** Returns copies of the keys, because the needs have views of bytes that move to the node. */
+function keysOf(needs: readonly Need[]): readonly AuditKey[] {
+  const keys: AuditKey[] = [];
+  let last: unknown;
+  for (const need of needs) {
+    // A write that also reads has two needs of the same key.
+    if (!("where" in need) || need.where === last) continue;
+    const { where } = need;
+    last = where;
+    keys.push("length" in where ? { key: copyOf(where) } : { key: copyOf(where.start), end: copyOf(where.end ?? NO_END) });
+  }
+  return keys;
+}
+
+/** One byte more than a line shows tells that the key was cut. */
+function copyOf(key: Uint8Array): Uint8Array {
+  return new Uint8Array(key.subarray(0, AUDIT_KEY_BYTES_MAX + 1));
+}

@@ -1,0 +1,49 @@
+/** Tests the warning about the port for members. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Engine, type PeerOptions } from "../../index.ts";
+import { freePorts } from "../../host/node-free-ports.ts";
+import { serve } from "../../server/index.ts";
+import { certificateFor } from "../../server/test/http-users.ts";
+import { peerPortWarningOf } from "./peer-port.ts";
+
+const ONE = certificateFor("one", "authority");
+const OTHER = certificateFor("other", "authority");
+const MEMBER = { ...certificateFor("member", "server", ONE), ca: ONE.cert };
+
+const CASES: readonly (readonly [string, Partial<PeerOptions>, string | undefined, RegExp | undefined])[] = [
+  ["clear text", {}, undefined, /checks no certificates/],
+  ["TLS that checks nothing", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /checks no/],
+  ["the authority of clients", { tls: MEMBER }, ONE.cert, /authority of clients/],
+  ["that authority and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, ONE.cert, undefined],
+  ["an authority of its own", { tls: MEMBER }, OTHER.cert, undefined],
+  ["a join key", { joinKey: "0123456789abcdef".repeat(2) }, ONE.cert, undefined],
+];
+
+for (const [name, peer, clientAuthority, expected] of CASES) {
+  test(`While auth is on, a peer port with ${name} gets ${expected === undefined ? "no" : "a"} warning`, async () => {
+    const logged: string[] = [];
+    await using engine = await Engine.open({
+      dataDir: "memory:",
+      thread: "inline",
+      peer: { listen: `127.0.0.1:${(await freePorts(1))[0]}`, ...peer },
+      log: ({ level, message }) => void (level === "warn" && logged.push(message)),
+    });
+    await using _server =
+      clientAuthority === undefined ? undefined : await serve(engine, { listen: "127.0.0.1:0", tls: { ...MEMBER, ca: clientAuthority } });
+    await engine.auth.addUser({ name: "root", roles: ["root"] });
+    const warnings = async (): Promise<readonly string[]> => (await engine.maintenance.status()).warnings;
+    assert.deepEqual(await warnings(), []);
+    await engine.auth.enable();
+    assert.deepEqual(await warnings(), logged);
+    assert.equal(logged.length, expected === undefined ? 0 : 1);
+    if (expected !== undefined) assert.match(logged[0]!, expected);
+    await engine.auth.disable();
+    assert.deepEqual(await warnings(), []);
+  });
+}
+
+test("An authority below that of the members counts as theirs", () => {
+  const clients = OTHER.cert + certificateFor("below", "authority", ONE).cert;
+  assert.match(peerPortWarningOf("authority", { members: ONE.cert, clients })!, /authority of clients/);
+});

@@ -1,0 +1,50 @@
+/**
+ * POST /login and POST /logout, for browsers. A login puts its token into a cookie that scripts cannot
+ * read. The browser then shows it with each request, event stream and WebSocket of this origin.
+ */
+import { parseJson } from "../../api/codec/json-codec.ts";
+import type { ServedMethod } from "../../api/index.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
+import type { CallContext } from "../../rpc/index.ts";
+import { cookieOf } from "./credentials.ts";
+import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { isFromOwnPage } from "./origin-guard.ts";
+
+/** This is enough for the longest name and the longest password, with all characters escaped. */
+const BODY_BYTES_MAX = 4_096;
+
+/** Logs in with etcd's method Authenticate. Rejects with its errors. */
+export async function logIn(call: HttpCall, context: CallContext, authenticate: ServedMethod): Promise<void> {
+  checkOwnPage(call);
+  const request = requestOf(call.body);
+  const { token } = (await authenticate.handler(request, context)) as { readonly token: string };
+  respond(call, token, { user: request.name });
+}
+
+/** Makes the browser forget its token. The token itself stays valid until it expires. */
+export function logOut(call: HttpCall): void {
+  checkOwnPage(call);
+  respond(call, undefined, {});
+}
+
+/** A foreign page could otherwise log its visitor out, or in as somebody else. */
+function checkOwnPage(call: HttpCall): void {
+  const reason = "only a page of this server's own origin can log in with a cookie";
+  if (!isFromOwnPage(call)) throw new EngineError("UNAUTHENTICATED", reason, { reason });
+}
+
+/** No error shows a part of the body, because it has the password. */
+function requestOf(body: Uint8Array): { readonly name: string; readonly password: string } {
+  try {
+    const text = body.length <= BODY_BYTES_MAX ? Buffer.from(body).toString() : "";
+    const { name, password } = parseJson(text) as Readonly<Record<string, unknown>>;
+    if (typeof name === "string" && typeof password === "string") return { name, password };
+  } catch {
+    // The error below says what is wanted.
+  }
+  throw invalidArgument("body", `it must be {"name": "...", "password": "..."}, in at most ${BODY_BYTES_MAX} bytes`);
+}
+
+function respond(call: HttpCall, token: string | undefined, body: object): void {
+  call.respond(200, { ...JSON_TYPE, "cache-control": "no-store", "set-cookie": cookieOf(call, token) }, `${JSON.stringify(body)}\n`);
+}

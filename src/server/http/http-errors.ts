@@ -1,0 +1,70 @@
+/** Turns the errors of routes into answers. The JSON gateway has etcd's form of errors instead. */
+import { etcdError } from "../../api/etcd-errors.ts";
+import { EngineError } from "../../errors.ts";
+import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+
+type Code = EngineError["code"];
+
+const STATUSES: Readonly<Partial<Record<Code, number>>> = {
+  INVALID_ARGUMENT: 400,
+  FUTURE_REVISION: 400,
+  UNAUTHENTICATED: 401,
+  PERMISSION_DENIED: 403,
+  NOT_FOUND: 404,
+  REFUSED: 409,
+  COMPACTED: 410,
+  OVERLOADED: 429,
+  UNSUPPORTED: 501,
+  UNAVAILABLE: 503,
+  CLOSED: 503,
+  TIMEOUT: 504,
+  NO_SPACE: 507,
+};
+
+/** The engine's codes for the errors of the guard and of a login, which are etcd's. */
+const CODES: Readonly<Record<number, Code>> = {
+  [GrpcStatus.INVALID_ARGUMENT]: "INVALID_ARGUMENT",
+  [GrpcStatus.UNAUTHENTICATED]: "UNAUTHENTICATED",
+  [GrpcStatus.PERMISSION_DENIED]: "PERMISSION_DENIED",
+  [GrpcStatus.FAILED_PRECONDITION]: "REFUSED",
+  [GrpcStatus.RESOURCE_EXHAUSTED]: "OVERLOADED",
+};
+/** Etcd tells these two as invalid arguments. */
+const WITHOUT_USER: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
+
+/** An error as clients of routes are told it. A fault of the server has no code. */
+export interface ErrorBody {
+  readonly error: string;
+  readonly code?: Code;
+  readonly mayHaveApplied?: boolean;
+}
+
+/** Returns the JSON of an error. */
+export function errorBodyOf(error: unknown): ErrorBody {
+  if (EngineError.is(error)) return { error: error.message, code: error.code, mayHaveApplied: error.mayHaveApplied };
+  if (!RpcError.is(error)) return { error: "internal error" };
+  const code = WITHOUT_USER.has(error.message) ? "UNAUTHENTICATED" : (CODES[error.code] ?? "UNAVAILABLE");
+  return { error: error.message.replace(/^etcdserver: /, ""), code, mayHaveApplied: false };
+}
+
+/** Answers with an error. If the answer has begun, it is cut off. */
+export function respondError(call: HttpCall, error: unknown): void {
+  const body = errorBodyOf(error);
+  const status = (body.code && STATUSES[body.code]) ?? 500;
+  const headers = status === 401 ? { ...JSON_TYPE, "www-authenticate": "Bearer" } : JSON_TYPE;
+  try {
+    call.respond(status, headers, `${JSON.stringify(body)}\n`);
+  } catch {
+    endQuietly(call);
+  }
+}
+
+/** Ends an answer that has begun and cannot be completed. The client may be gone. */
+function endQuietly(call: HttpCall): void {
+  try {
+    call.end();
+  } catch {
+    // The answer had already ended.
+  }
+}

@@ -1,0 +1,128 @@
+/**
+ * All paths of plain HTTP, in one table. A route does not compile without the rule by which it is
+ * judged. The guard of the gRPC methods applies these rules too. The paths of the JSON gateway are
+ * those methods, and have their rules in api/auth/rules.ts.
+ */
+import { FewAtATime, Guard, NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER } from "../../api/index.ts";
+import type { Backend, Caller, Rule, ServedMethod } from "../../api/index.ts";
+import type { Logins } from "../../api/logins/logins.ts";
+import type { CallContext } from "../../rpc/index.ts";
+import type { Metrics } from "../metrics.ts";
+import type { MetricsAccess } from "../serve-options.ts";
+import { logIn, logOut } from "./browser-login.ts";
+import { GuardedCall, type Admitted } from "./guarded-call.ts";
+import { JSON_TYPE, type HttpCall } from "./http-call.ts";
+import { deleteKeys, getKey, isList, isWatch, listKeys, needsOfKeys, putKey, watchKeys } from "./keys.ts";
+import { answerChecks, answerHealth, answerVersion } from "./probes.ts";
+
+const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
+/** The number of pages of lists that are read and written at a time. */
+const LISTED_MAX = 4;
+
+/** What routes need. */
+export interface RouteParts {
+  readonly backend: Backend;
+  readonly logins: Logins;
+  readonly methods: readonly ServedMethod[];
+  readonly metrics: Metrics;
+  readonly metricsAccess: MetricsAccess;
+}
+
+/** One line of the table. */
+export interface Route {
+  /** The name in the audit log. */
+  readonly operation: string;
+  readonly path: RegExp;
+  /** GET stands for HEAD too. */
+  readonly method: "GET" | "PUT" | "POST" | "DELETE";
+  /** Chooses among routes of the same path and method. The first that fits is taken. */
+  readonly when?: (call: HttpCall) => boolean;
+  readonly rule: Rule<HttpCall>;
+  /** The listeners for metrics serve this route too. */
+  readonly isMonitoring?: true;
+  answer(admitted: Admitted): Promise<void> | void;
+}
+
+const KEYS = /^\/kv(?:\/|$)/;
+const OPEN: Rule<HttpCall> = { judging: "open", needs: () => NEEDS_NOTHING };
+const METRICS_RULES: Readonly<Record<MetricsAccess, Rule<HttpCall>>> = {
+  open: OPEN,
+  user: { judging: "write", needs: () => NEEDS_USER },
+  root: { judging: "write", needs: () => NEEDS_ADMIN },
+};
+
+/** Returns the table. */
+function tableOf({ backend, methods, metrics, metricsAccess }: Omit<RouteParts, "logins">): readonly Route[] {
+  // This limits the pages in memory, because a page may be six times larger as JSON.
+  const listed = new FewAtATime(LISTED_MAX);
+  const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
+  const held: Rule<HttpCall> = { judging: "held", needs: needsOfKeys("read") };
+  // The caller's own client judges these calls once more, where they take effect.
+  const read: Rule<HttpCall> = { judging: "write", needs: needsOfKeys("read") };
+  const write: Rule<HttpCall> = { judging: "write", needs: needsOfKeys("write") };
+  const probe = { method: "GET", rule: OPEN, isMonitoring: true } as const;
+  return [
+    { operation: "Watch", path: KEYS, method: "GET", when: isWatch, rule: held, answer: (it) => watchKeys(backend, it) },
+    { operation: "Range", path: KEYS, method: "GET", when: isList, rule: held, answer: (it) => listKeys(backend, it, listed) },
+    { operation: "Range", path: KEYS, method: "GET", rule: read, answer: (it) => getKey(backend.clientOf(it.caller), it.call) },
+    { operation: "Put", path: KEYS, method: "PUT", rule: write, answer: (it) => putKey(backend.clientOf(it.caller), it.call) },
+    {
+      operation: "DeleteRange",
+      path: KEYS,
+      method: "DELETE",
+      rule: write,
+      answer: ({ call, caller }) => deleteKeys(backend.clientOf(caller), call),
+    },
+    { operation: "Authenticate", path: /^\/login$/, method: "POST", rule: OPEN, answer: (it) => logIn(it.call, it.context, authenticate) },
+    { operation: "LogOut", path: /^\/logout$/, method: "POST", rule: OPEN, answer: ({ call }) => logOut(call) },
+    {
+      operation: "Metrics",
+      path: /^\/metrics$/,
+      method: "GET",
+      rule: METRICS_RULES[metricsAccess],
+      isMonitoring: true,
+      answer: async ({ call }) => call.respond(200, { "content-type": metrics.contentType }, await metrics.text()),
+    },
+    { ...probe, operation: "Health", path: /^\/health$/, answer: ({ call }) => answerHealth(backend, call) },
+    { ...probe, operation: "Health", path: /^\/(?:livez|readyz)(?:\/[^/]*)?$/, answer: ({ call }) => answerChecks(backend, call) },
+    { operation: "Version", path: /^\/version$/, method: "GET", rule: OPEN, answer: ({ call }) => answerVersion(call) },
+  ];
+}
+
+/** The routes of one front end, each behind its guard. */
+export class Routes {
+  readonly table: readonly (Route & { readonly guard: Guard })[];
+  /** The requests whose handlers have come to their end. */
+  readonly #answered = new WeakSet<HttpCall>();
+
+  constructor(parts: RouteParts) {
+    this.table = tableOf(parts).map((route) => {
+      const handler = async (call: HttpCall, context: CallContext, caller: Caller): Promise<void> => {
+        await route.answer({ call, context, caller });
+        this.#answered.add(call);
+      };
+      return { ...route, guard: new Guard(parts, { operation: route.operation, kind: "unary", rule: route.rule, handler }) };
+    });
+  }
+
+  /** Answers a request. Rejects with the error that must be its answer. */
+  async answer(call: HttpCall, { isMonitoring = false }: { readonly isMonitoring?: boolean } = {}): Promise<void> {
+    const atPath = this.table.filter((route) => route.path.test(call.path) && (!isMonitoring || route.isMonitoring === true));
+    if (atPath.length === 0) return call.respond(404, TEXT, "Not Found\n");
+    const asked = call.method === "HEAD" ? "GET" : call.method;
+    const route = atPath.find(({ method, when }) => method === asked && when?.(call) !== false);
+    if (route === undefined) return refuseMethod(call, atPath[0]!);
+    try {
+      await route.guard.serve(call, new GuardedCall(call));
+    } catch (error) {
+      // A stream has told its client itself why it has ended.
+      if (!this.#answered.has(call)) throw error;
+    }
+  }
+}
+
+function refuseMethod(call: HttpCall, { path, method }: Route): void {
+  if (path !== KEYS) return call.respond(405, { ...TEXT, allow: method }, "Method Not Allowed\n");
+  const body = JSON.stringify({ error: "the method must be GET, PUT or DELETE" });
+  call.respond(405, { ...JSON_TYPE, allow: "GET, HEAD, PUT, DELETE" }, `${body}\n`);
+}

@@ -1,0 +1,164 @@
+/** Tests that every way in reaches the audit log, once, and that no secret does. */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { inspect } from "node:util";
+import { startServer, temporaryDirectory } from "../cli/test/processes.ts";
+import { hashPassword } from "../client/auth/passwords.ts";
+import { connect, Engine } from "../index.ts";
+import { freePorts } from "../host/node-free-ports.ts";
+import { startWithUsers, tokenOf } from "./test/http-users.ts";
+import { bytes, WireClient } from "./test/wire.ts";
+
+const [KV, AUTH] = ["etcdserverpb.KV", "etcdserverpb.Auth"] as const;
+const SOON = { timeout: 60_000 };
+const LINUX = { ...SOON, skip: process.platform === "linux" ? false : "it needs /dev/full" };
+
+/** Returns each line as "user@address operation keys about revision outcome". */
+function linesOf(text: string): readonly string[] {
+  return text
+    .trim()
+    .split("\n")
+    .map((line) => {
+      const { user = "", address = "", operation, keys = [], about = {}, revision, outcome } = JSON.parse(line);
+      const shown = keys.map(({ key, end }: Record<string, string>) => (end === undefined ? key : `${key}..${end}`));
+      const parts = [`${user}@${address.replace("127.0.0.1", "net")}`, operation, ...shown, ...Object.values(about)];
+      return [...parts, ...(revision === undefined ? [] : [revision]), outcome].join(" ");
+    });
+}
+
+test("Each change and each denial has one line, whichever way it has come in", SOON, async (context) => {
+  const to = path.join(temporaryDirectory(context), "audit");
+  const { engine, address, client } = await startWithUsers(context, {}, { audit: { to } });
+  const token = await tokenOf(address, "ann");
+  const asAnn = { headers: ["token", token] };
+  const http = (method: string, at: string, body?: string): Promise<unknown> =>
+    fetch(`http://${address}${at}`, { method, headers: { authorization: token }, body: body ?? null }).then((it) => it.text());
+  const watch = client.stream("etcdserverpb.Watch", "Watch", asAnn);
+  const watched = watch[Symbol.asyncIterator]();
+  const put = (key: string) => ({ request_put: { key: bytes(key) } });
+  const remote = await connect({ endpoints: [address], auth: { token }, thread: "inline" });
+  const ann = engine.as("ann");
+  const steps: readonly (readonly [() => Promise<unknown>, ...string[]])[] = [
+    [() => client.call(KV, "Put", { key: bytes("a/1") }, asAnn), "ann@net Put a/1 2 ok"],
+    [() => client.call(KV, "Put", { key: bytes("z") }, asAnn), "ann@net Put z denied"],
+    [() => client.call(KV, "Put", { key: bytes("a/1"), lease: "0000000000000007" }, asAnn), "ann@net Put a/1 0000000000000007 failed"],
+    [() => client.call(KV, "Range", { key: bytes("a/1") }, asAnn)],
+    [() => client.call(KV, "Range", { key: bytes("a"), range_end: bytes("b") }), "@net Range a..b unauthenticated"],
+    [() => client.call(KV, "Range", { key: bytes("a") }, { headers: ["token", "junk"] }), "@net Range a unauthenticated"],
+    [() => client.call(KV, "Txn", { success: [put("a/2")], failure: [put("a/3")] }, asAnn), "ann@net Txn a/2 3 ok"],
+    [() => client.call(KV, "Txn", { failure: [put("a/3")] }, asAnn)],
+    [() => client.call(AUTH, "UserList", {}, asAnn), "ann@net UserList denied"],
+    [() => client.call(AUTH, "Authenticate", { name: "bob", password: "x" }), "bob@net Authenticate unauthenticated"],
+    [() => client.call(AUTH, "Authenticate", { name: "nobody", password: "x" }), "@net Authenticate unauthenticated"],
+    [() => (watch.send({ create_request: { key: bytes("z") } }), watched.next()), "ann@net Watch z..z\0 denied"],
+    [() => (watch.send({ create_request: { key: bytes("a/w") } }), watched.next())],
+    [() => http("POST", "/v3/kv/put", '{"key":"YS80"}'), "ann@net Put a/4 4 ok"],
+    [() => http("DELETE", "/kv/a/?prefix"), "ann@net DeleteRange a/..a0 5 ok"],
+    [() => http("GET", "/kv/z"), "ann@net Range z denied"],
+    [() => Promise.all([remote.increment("a/5"), remote.put("z", "")]), "ann@net Increment a/5 6 ok", "ann@net Put z denied"],
+    [() => remote.get("z"), "ann@net Range z denied"],
+    [() => remote.close()],
+    [() => ann.compareAndSwap("a/6", undefined, ""), "ann@ CompareAndSwap a/6 7 ok"],
+    [() => ann.compareAndSwap("a/6", undefined, "")],
+    [() => ann.get("z"), "ann@ Range z denied"],
+    [() => ann.auth.deleteUser("bob"), "ann@ UserDelete bob denied"],
+    [() => ann.cluster.moveLeader(), "ann@ MoveLeader denied"],
+    [() => engine.put("z", "the application's own")],
+    [() => engine.auth.revokeRole("ann", "team"), "ann@net Watch a/w..a/w\0 denied", "@ UserRevokeRole ann team 8 ok"],
+  ];
+  for (const [step] of steps) await step().catch(() => {});
+  await engine.close();
+  assert.deepEqual(linesOf(readFileSync(to, "utf8")), [
+    ...["root", "ann", "bob"].map((name) => `@net UserAdd ${name} 1 ok`),
+    "@ RoleAdd a/..a0 team readwrite 1 ok",
+    "@ UserGrantRole ann team 1 ok",
+    "@ UserGrantRole root root 1 ok",
+    "@ AuthEnable 1 ok",
+    "ann@net Authenticate ok",
+    ...steps.flatMap(([, ...lines]) => lines),
+  ]);
+});
+
+test("An audit log that cannot be made is refused before the node starts", async (context) => {
+  const to = path.join(temporaryDirectory(context), "none", "audit");
+  await assert.rejects(Engine.open({ dataDir: "memory:", audit: { to } }), { code: "INVALID_ARGUMENT", message: /audit.to.*ENOENT/ });
+});
+
+test("No secret reaches the log, the audit log or an error, and monitoring names nobody", SOON, async (context) => {
+  const [metricsPort, peerPort] = await freePorts(2);
+  const { program, address } = await startServer(context, [
+    ...["--audit-log", "stdout", "--log-level", "debug", "--bcrypt-cost", "4", "--front-ends", "2", "--metrics-access", "user"],
+    ...["--listen-metrics-urls", `http://127.0.0.1:${metricsPort}`, "--listen-peer-urls", `http://127.0.0.1:${peerPort}`],
+  ]);
+  const [password, wrong, value, hash] = ["SECRETpassword", "SECRETwrong", "SECRETvalue", await hashPassword("x", 4)];
+  const errors: string[] = [];
+  const refused = (call: Promise<unknown>): Promise<unknown> => call.then(assert.fail as never, (error) => errors.push(inspect(error)));
+  const client = new WireClient(context, address);
+  await client.call(AUTH, "UserAdd", { name: "root", password });
+  await client.call(AUTH, "UserAdd", { name: "NAMEDuser", hashedPassword: hash });
+  await client.call(AUTH, "RoleAdd", { name: "NAMEDrole" });
+  await client.call(AUTH, "RoleGrantPermission", { name: "NAMEDrole", perm: { key: bytes("NAMEDprefix"), range_end: bytes("O") } });
+  await client.call(AUTH, "UserGrantRole", { user: "root", role: "root" });
+  await client.call(AUTH, "AuthEnable", {});
+  const tokens = [await tokenOf(address, "root", password), await tokenOf(address, "NAMEDuser", "x")] as const;
+  const [asRoot, asUser] = tokens.map((token) => ({ headers: ["token", token] }));
+  const put = { key: bytes("NAMEDprefix/1"), value: bytes(value) };
+  // Each connection may reach the other front end.
+  for (let i = 0; i < 12; i++) await new WireClient(context, address).call(KV, "Put", put, asRoot);
+  await client.call(KV, "Txn", { compare: [{ key: put.key, value: put.value }], failure: [{ request_put: put }] }, asRoot);
+  await client.call(AUTH, "UserChangePassword", { name: "NAMEDuser", password: `${password}2` }, asRoot);
+  await refused(client.call(KV, "Put", put, asUser));
+  await refused(client.call(KV, "Put", put, { headers: ["token", `${wrong}.5`] }));
+  await refused(client.call(AUTH, "Authenticate", { name: "root", password: wrong }));
+  await refused(client.call(AUTH, "Authenticate", { name: password, password: "root" }));
+  await refused(client.call(AUTH, "UserAdd", { name: "root", hashedPassword: hash }, asRoot));
+  await refused(client.call(AUTH, "UserAdd", { name: "x", hashedPassword: wrong }, asRoot));
+  await refused(client.call(AUTH, "UserAdd", { name: "x", password: wrong.repeat(9) }, asRoot));
+  for (const at of ["/login", "/v3/auth/authenticate"]) {
+    for (const body of [`{"name":"root","password":${wrong}}`, `{"name":"root","password":["${wrong}"]}`, `{"name":1,"password":"${wrong}"`])
+      errors.push(await (await fetch(`http://${address}${at}?token=${wrong}`, { method: "POST", body })).text());
+  }
+
+  const status = await client.call("etcdserverpb.Maintenance", "Status", {}, asRoot);
+  assert.match(status.warnings.join(), /peer port checks no certificates/);
+  let monitored = inspect(status, { depth: 9 });
+  for (const at of [address, `127.0.0.1:${metricsPort}`]) {
+    assert.deepEqual([(await fetch(`http://${at}/metrics`)).status, (await fetch(`http://${at}/readyz`)).status], [401, 200]);
+    monitored += await (await fetch(`http://${at}/metrics`, { headers: { authorization: tokens[0] } })).text();
+  }
+  assert.equal((await fetch(`http://127.0.0.1:${metricsPort}/kv/a`, { headers: { authorization: tokens[0] } })).status, 404);
+  assert.match(monitored, /d_engine_audit_dropped_lines_total 0/);
+  assert.doesNotMatch(monitored, /NAMED/);
+
+  program.child.kill("SIGTERM");
+  assert.equal(await program.ended, 0);
+  assert.match(program.stderr, /peer port checks no certificates/);
+  assert.equal(linesOf(program.stdout).filter((line) => /^root@net Put NAMEDprefix\/1 \d+ ok$/.test(line)).length, 12);
+  const everything = [program.stdout, program.stderr, monitored, ...errors].join("\n");
+  for (const secret of ["SECRET", hash.slice(7), "$2a$", "$2b$", ...tokens])
+    for (const form of [secret, Buffer.from(secret).toString("base64"), Buffer.from(secret).toString("hex")])
+      assert.equal(everything.split("\n").find((line) => line.includes(form)), undefined);
+});
+
+for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]) {
+  test(`With ${fault} under its audit log, a server goes on serving, says so, and ends when told`, LINUX, async (context) => {
+    const to = fault === "a full disk" ? "/dev/full" : "stdout";
+    const { program, address } = await startServer(context, ["--audit-log", to, "--audit-buffer-bytes", "65536", "--unsafe-no-fsync"]);
+    if (fault === "a closed pipe") program.child.stdout!.destroy();
+    else program.child.stdout!.pause();
+    const client = new WireClient(context, address);
+    const request = { key: bytes("k".repeat(250)) };
+    const dropped = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
+    // Small rounds let the writer fill the pipe before the buffer is full.
+    for (let round = 0; round < 40; round++) await Promise.all(Array.from({ length: 50 }, () => client.call(KV, "Put", request)));
+    assert.match(await dropped(), /d_engine_audit_dropped_lines_total [1-9]/);
+    assert.equal((await client.call(KV, "Range", request)).kvs[0]?.version, 2_000);
+    const exited = new Promise((resolve) => program.child.once("exit", resolve));
+    program.child.kill("SIGTERM");
+    assert.equal(await exited, 0);
+    program.child.stdout!.destroy();
+    await program.said(/the audit log is not complete/);
+  });
+}

@@ -1,0 +1,58 @@
+/** Tests the bounds on connections without a login. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { connect, createServer, type AddressInfo } from "node:net";
+import { test } from "node:test";
+import { RpcServer } from "../rpc/index.ts";
+import { Strangers } from "./strangers.ts";
+import { startWithUsers, tokenOf } from "./test/http-users.ts";
+import { bytes, WireClient } from "./test/wire.ts";
+
+const SOON = { timeout: 30_000 };
+
+test("Idle strangers cannot take the places of users, or keep a new user out", SOON, async (context) => {
+  const { address, engine } = await startWithUsers(context, { connectionsMax: 20 });
+  const headers = ["token", await tokenOf(address, "ann")];
+  const watch = new WireClient(context, address).stream("etcdserverpb.Watch", "Watch", { headers });
+  const answers = watch[Symbol.asyncIterator]();
+  watch.send({ create_request: { key: bytes("a/1") } });
+  await answers.next();
+  const closings: Promise<unknown>[] = [];
+  for (let i = 0; i < 40; i++) {
+    const socket = connect(Number(address.split(":")[1]), "127.0.0.1").on("error", () => {});
+    context.after(() => socket.destroy());
+    closings.push(new Promise((resolve) => socket.on("close", resolve)));
+    await once(socket, "connect");
+    if (i >= 10) await closings[i - 10];
+  }
+  await new WireClient(context, address).call("etcdserverpb.KV", "Put", { key: bytes("a/1") }, { headers });
+  assert.equal((await answers.next()).value?.events.length, 1);
+  assert.equal((await engine.get("a/1"))?.version, 1);
+});
+
+test("A stranger is first asked to leave and later cut off, and a user stays", SOON, async (context) => {
+  // No request is ever answered, so that no client leaves by itself.
+  const rpc = new RpcServer({ onHttpRequest: ({ path, peer }) => path === "/user" && strangers.welcome(peer) });
+  const options = { countMax: 10, isAuthEnabled: () => true, askToLeave: rpc.drain.bind(rpc) };
+  const strangers: Strangers = new Strangers(options, { askedMs: 700, cutMs: 900, checkMs: 20 });
+  const listener = createServer((socket) => {
+    rpc.accept(socket);
+    strangers.add(socket);
+  }).listen(0, "127.0.0.1");
+  context.after(() => Promise.all([listener.close(), rpc.close()]));
+  await once(listener, "listening");
+  const open = async (path: string) => {
+    const session = connectHttp2(`http://127.0.0.1:${(listener.address() as AddressInfo).port}`).on("error", () => {});
+    context.after(() => session.destroy());
+    const stream = session.request({ ":path": path }).on("error", () => {});
+    await once(session, "connect");
+    return { session, stream };
+  };
+  const user = await open("/user");
+  const stranger = await open("/stranger");
+  await once(stranger.session, "goaway");
+  assert.equal(stranger.stream.closed, false);
+  await new Promise((resolve) => stranger.stream.on("close", resolve));
+  assert.deepEqual([user.session.closed, user.stream.closed], [false, false]);
+});

@@ -1,0 +1,39 @@
+/** A server with users, for the tests of plain HTTP and of the audit log. */
+import type { EngineOptions } from "../../index.ts";
+import { makeCertificate, makeKey, type CertificateRequest, type KeyPair } from "../../cli/certificates/x509.ts";
+import type { ServeOptions } from "../serve.ts";
+import { startServed, type Ending } from "./wire.ts";
+
+const AUTH = "etcdserverpb.Auth";
+
+/**
+ * Starts a server with auth on. The user ann may read and write the prefix "a/", and bob has no role.
+ * Each password is the user's name.
+ */
+export async function startWithUsers(
+  context: Ending,
+  options: ServeOptions = {},
+  engineOptions: Partial<EngineOptions> = {},
+): ReturnType<typeof startServed> {
+  const served = await startServed(context, { auth: { bcryptCost: 4 }, ...options }, engineOptions);
+  const { auth } = served.engine;
+  for (const name of ["root", "ann", "bob"]) await served.client.call(AUTH, "UserAdd", { name, password: name });
+  await auth.addRole({ name: "team", permissions: [{ access: "readwrite", target: { prefix: "a/" } }] });
+  await auth.grantRole("ann", "team");
+  await auth.grantRole("root", "root");
+  await auth.enable();
+  return served;
+}
+
+/** Logs in through the JSON gateway. */
+export async function tokenOf(address: string, name: string, password: string = name): Promise<string> {
+  const answer = await fetch(`http://${address}/v3/auth/authenticate`, { method: "POST", body: JSON.stringify({ name, password }) });
+  return ((await answer.json()) as { readonly token: string }).token;
+}
+
+/** Makes a certificate for 127.0.0.1. Without `issuer` it signs itself. */
+export function certificateFor(name: string, kind: CertificateRequest["kind"], issuer?: KeyPair): KeyPair {
+  const key = makeKey();
+  const hosts = kind === "server" ? ["127.0.0.1"] : [];
+  return { key, cert: makeCertificate({ name, kind, hosts, lifeMs: 365 * 86_400_000 }, key, issuer) };
+}
