@@ -57,7 +57,10 @@ export function createApi(
   ): ServedMethod[] => {
     const guarded: Parameters<typeof servedMethods>[1] = (name, kind) => {
       const rule = (RULES[service] as Readonly<Record<string, Rule<never>>>)[name]!;
-      const guard = new Guard({ backend, logins }, { operation: name, kind, rule, handler: (handlers as Record<string, CallerHandler>)[name]! });
+      const guard = new Guard(
+        { backend, logins },
+        { operation: name, kind, rule, handler: (handlers as Record<string, CallerHandler>)[name]! },
+      );
       return (request, call) => guard.serve(request, call as CallContext);
     };
     return servedMethods(service, guarded, path);

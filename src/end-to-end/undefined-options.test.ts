@@ -13,6 +13,8 @@ import { test } from "node:test";
 import {
   Engine,
   EngineError,
+  type AuditOptions,
+  type AuditRule,
   type CallOptions,
   type CampaignOptions,
   type CloseOptions,
@@ -160,7 +162,10 @@ test("an engine and its calls ignore undefined options", async () => {
     const recover: Undefined<RecoverOptions> = { dataDir: undefined, signal: undefined };
     await Engine.recover({ ...recover, from: dataDir });
 
-    const engine = await Engine.open({ dataDir, limits, history, peer: { ...peer, listen: "127.0.0.1:0" } });
+    const rule: Undefined<AuditRule> = { users: undefined, operations: undefined, prefixes: undefined, outcomes: undefined };
+    const unset: Undefined<AuditOptions> = { omit: undefined, bufferBytesMax: undefined, refusalsPerSecondMax: undefined };
+    const audit = { ...unset, to: path.join(directory, "audit"), omit: [{ ...rule, users: ["a"] }] };
+    const engine = await Engine.open({ dataDir, limits, history, audit, peer: { ...peer, listen: "127.0.0.1:0" } });
     assert.equal((await engine.get("a", read))?.text(), "1");
     assert.equal((await engine.range({ all: true }, range)).count, 1);
     assert.ok((await engine.lease({ ...lease, ttlMs: 10_000 })).remainingMs() > 0);

@@ -33,7 +33,12 @@ export class Listeners {
   /** `hasHttp` says that HTTP/1.1 is served besides HTTP/2. */
   constructor(
     rpc: RpcServer,
-    options: { readonly connectionsMax: number; readonly hasHttp: boolean; readonly reserve: DescriptorReserve; readonly strangers: Strangers },
+    options: {
+      readonly connectionsMax: number;
+      readonly hasHttp: boolean;
+      readonly reserve: DescriptorReserve;
+      readonly strangers: Strangers;
+    },
   ) {
     this.#rpc = rpc;
     this.#connectionsMax = options.connectionsMax;

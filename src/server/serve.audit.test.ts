@@ -43,7 +43,10 @@ test("Each change and each denial has one line, whichever way it has come in", S
   const steps: readonly (readonly [() => Promise<unknown>, ...string[]])[] = [
     [() => client.call(KV, "Put", { key: bytes("a/1") }, asAnn), "ann@net Put a/1 2 ok"],
     [() => client.call(KV, "Put", { key: bytes("z") }, asAnn), "ann@net Put z denied"],
-    [() => client.call(KV, "Put", { key: bytes("a/1"), lease: "0000000000000007" }, asAnn), "ann@net Put a/1 0000000000000007 failed"],
+    [
+      () => client.call(KV, "Put", { key: bytes("a/1"), lease: "0000000000000007" }, asAnn),
+      "ann@net Put a/1 0000000000000007 failed",
+    ],
     [() => client.call(KV, "Range", { key: bytes("a/1") }, asAnn)],
     [() => client.call(KV, "Range", { key: bytes("a"), range_end: bytes("b") }), "@net Range a..b unauthenticated"],
     [() => client.call(KV, "Range", { key: bytes("a") }, { headers: ["token", "junk"] }), "@net Range a unauthenticated"],
@@ -83,7 +86,10 @@ test("Each change and each denial has one line, whichever way it has come in", S
 
 test("An audit log that cannot be made is refused before the node starts", async (context) => {
   const to = path.join(temporaryDirectory(context), "none", "audit");
-  await assert.rejects(Engine.open({ dataDir: "memory:", audit: { to } }), { code: "INVALID_ARGUMENT", message: /audit.to.*ENOENT/ });
+  await assert.rejects(Engine.open({ dataDir: "memory:", audit: { to } }), {
+    code: "INVALID_ARGUMENT",
+    message: /audit.to.*ENOENT/,
+  });
 });
 
 test("No secret reaches the log, the audit log or an error, and monitoring names nobody", SOON, async (context) => {
@@ -94,12 +100,16 @@ test("No secret reaches the log, the audit log or an error, and monitoring names
   ]);
   const [password, wrong, value, hash] = ["SECRETpassword", "SECRETwrong", "SECRETvalue", await hashPassword("x", 4)];
   const errors: string[] = [];
-  const refused = (call: Promise<unknown>): Promise<unknown> => call.then(assert.fail as never, (error) => errors.push(inspect(error)));
+  const refused = (call: Promise<unknown>): Promise<unknown> =>
+    call.then(assert.fail as never, (error) => errors.push(inspect(error)));
   const client = new WireClient(context, address);
   await client.call(AUTH, "UserAdd", { name: "root", password });
   await client.call(AUTH, "UserAdd", { name: "NAMEDuser", hashedPassword: hash });
   await client.call(AUTH, "RoleAdd", { name: "NAMEDrole" });
-  await client.call(AUTH, "RoleGrantPermission", { name: "NAMEDrole", perm: { key: bytes("NAMEDprefix"), range_end: bytes("O") } });
+  await client.call(AUTH, "RoleGrantPermission", {
+    name: "NAMEDrole",
+    perm: { key: bytes("NAMEDprefix"), range_end: bytes("O") },
+  });
   await client.call(AUTH, "UserGrantRole", { user: "root", role: "root" });
   await client.call(AUTH, "AuthEnable", {});
   const tokens = [await tokenOf(address, "root", password), await tokenOf(address, "NAMEDuser", "x")] as const;
@@ -117,7 +127,11 @@ test("No secret reaches the log, the audit log or an error, and monitoring names
   await refused(client.call(AUTH, "UserAdd", { name: "x", hashedPassword: wrong }, asRoot));
   await refused(client.call(AUTH, "UserAdd", { name: "x", password: wrong.repeat(9) }, asRoot));
   for (const at of ["/login", "/v3/auth/authenticate"]) {
-    for (const body of [`{"name":"root","password":${wrong}}`, `{"name":"root","password":["${wrong}"]}`, `{"name":1,"password":"${wrong}"`])
+    for (const body of [
+      `{"name":"root","password":${wrong}}`,
+      `{"name":"root","password":["${wrong}"]}`,
+      `{"name":1,"password":"${wrong}"`,
+    ])
       errors.push(await (await fetch(`http://${address}${at}?token=${wrong}`, { method: "POST", body })).text());
   }
 
@@ -139,13 +153,22 @@ test("No secret reaches the log, the audit log or an error, and monitoring names
   const everything = [program.stdout, program.stderr, monitored, ...errors].join("\n");
   for (const secret of ["SECRET", hash.slice(7), "$2a$", "$2b$", ...tokens])
     for (const form of [secret, Buffer.from(secret).toString("base64"), Buffer.from(secret).toString("hex")])
-      assert.equal(everything.split("\n").find((line) => line.includes(form)), undefined);
+      assert.equal(
+        everything.split("\n").find((line) => line.includes(form)),
+        undefined,
+      );
 });
 
 for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]) {
   test(`With ${fault} under its audit log, a server goes on serving, says so, and ends when told`, LINUX, async (context) => {
     const to = fault === "a full disk" ? "/dev/full" : "stdout";
-    const { program, address } = await startServer(context, ["--audit-log", to, "--audit-buffer-bytes", "65536", "--unsafe-no-fsync"]);
+    const { program, address } = await startServer(context, [
+      "--audit-log",
+      to,
+      "--audit-buffer-bytes",
+      "65536",
+      "--unsafe-no-fsync",
+    ]);
     if (fault === "a closed pipe") program.child.stdout!.destroy();
     else program.child.stdout!.pause();
     const client = new WireClient(context, address);

@@ -40,7 +40,12 @@ export class Guard {
 
   constructor(
     { backend, logins }: { readonly backend: Backend; readonly logins: Logins },
-    method: { readonly operation: string; readonly kind: MethodKind; readonly rule: Rule<never>; readonly handler: CallerHandler },
+    method: {
+      readonly operation: string;
+      readonly kind: MethodKind;
+      readonly rule: Rule<never>;
+      readonly handler: CallerHandler;
+    },
   ) {
     this.#backend = backend;
     this.#audit = backend.internals.context.audit;
@@ -130,7 +135,8 @@ export class Guard {
   #run(request: unknown, call: CallContext, admitted: Login, needs: readonly Need[] | undefined, held?: HeldCall): unknown {
     const { judging, isRecipe } = this.#rule;
     if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
-    const login = this.#audit === undefined ? admitted : { endsAtMs: admitted.endsAtMs, caller: this.#located(admitted.caller, call) };
+    const login =
+      this.#audit === undefined ? admitted : { endsAtMs: admitted.endsAtMs, caller: this.#located(admitted.caller, call) };
     if (judging === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
     const result = this.#isHeld
       ? this.#runHeld(request, held ?? new HeldCall(call, this.#kind !== "unary"), login, needs ?? this.#needs(request))

@@ -25,7 +25,9 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
       context.admit(call);
       try {
         const role = isLearner ? "learner" : "voter";
-        const added = await context.backend.clientOf(caller).cluster.add({ peerAddress, role }, { timeoutMs: REQUEST_TIMEOUT_MS });
+        const added = await context.backend
+          .clientOf(caller)
+          .cluster.add({ peerAddress, role }, { timeoutMs: REQUEST_TIMEOUT_MS });
         const { members } = context.backend.node.members;
         return {
           header: context.header(0),

@@ -65,8 +65,9 @@ async function alarm(
   if (action === 1 && wanted !== ALARM_NONE) throw unimplemented("raising an alarm");
   // Wrong data are no reason for an alarm any more when the member has fetched the right ones.
   if (action === 2 && wanted === ALARM_CORRUPT && memberID !== NO_ID) {
-    await context.backend.clientOf(caller).cluster
-      .repair(memberID, { timeoutMs: REQUEST_TIMEOUT_MS })
+    await context.backend
+      .clientOf(caller)
+      .cluster.repair(memberID, { timeoutMs: REQUEST_TIMEOUT_MS })
       .catch((error: unknown) => Promise.reject(changeError(error) as Error));
   }
   return { header: context.header() };

@@ -326,14 +326,26 @@ const EFFECTS: Readonly<
     5_000,
   ],
   "front-ends": [["--front-ends", "3"], ({ serve: { frontEnds } }) => frontEnds, 3],
-  "allowed-hosts": [["--allowed-hosts", "a,b"], httpOf, { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true, metrics: undefined }],
-  "enable-grpc-gateway": [["--enable-grpc-gateway=false"], httpOf, { allowedHosts: [], allowedOrigins: [], gateway: false, metrics: undefined }],
+  "allowed-hosts": [
+    ["--allowed-hosts", "a,b"],
+    httpOf,
+    { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true, metrics: undefined },
+  ],
+  "enable-grpc-gateway": [
+    ["--enable-grpc-gateway=false"],
+    httpOf,
+    { allowedHosts: [], allowedOrigins: [], gateway: false, metrics: undefined },
+  ],
   "allowed-origins": [
     ["--allowed-origins", "https://a"],
     httpOf,
     { allowedHosts: [], allowedOrigins: ["https://a"], gateway: true, metrics: undefined },
   ],
-  "metrics-access": [["--metrics-access", "root"], httpOf, { allowedHosts: [], allowedOrigins: [], gateway: true, metrics: "root" }],
+  "metrics-access": [
+    ["--metrics-access", "root"],
+    httpOf,
+    { allowedHosts: [], allowedOrigins: [], gateway: true, metrics: "root" },
+  ],
   "audit-log": [["--audit-log", "stdout"], ({ engine }) => engine.audit?.to, "stdout"],
   "audit-omit": [
     ["--audit-log", "stdout", "--audit-omit", "user=a+b&user=c&prefix=/d%2C,outcome=ok&operation=Put"],
@@ -343,8 +355,16 @@ const EFFECTS: Readonly<
       { outcomes: ["ok"], operations: ["Put"] },
     ],
   ],
-  "audit-buffer-bytes": [["--audit-log", "a", "--audit-buffer-bytes", "70000"], ({ engine }) => engine.audit?.bufferBytesMax, 70_000],
-  "audit-refusals-per-second": [["--audit-log", "a", "--audit-refusals-per-second", "5"], ({ engine }) => engine.audit?.refusalsPerSecondMax, 5],
+  "audit-buffer-bytes": [
+    ["--audit-log", "a", "--audit-buffer-bytes", "70000"],
+    ({ engine }) => engine.audit?.bufferBytesMax,
+    70_000,
+  ],
+  "audit-refusals-per-second": [
+    ["--audit-log", "a", "--audit-refusals-per-second", "5"],
+    ({ engine }) => engine.audit?.refusalsPerSecondMax,
+    5,
+  ],
   "log-level": [["--log-level", "warn"], ({ logLevel }) => logLevel, "warn"],
   debug: [["--debug"], ({ logLevel }) => logLevel, "debug"],
   "log-format": [["--log-format", "json"], ({ logFormat }) => logFormat, "json"],

@@ -37,10 +37,7 @@ export interface MetricsListeners {
 /**
  * Listens at all the addresses. If one fails, it closes the others and rejects with an ExitError.
  */
-export async function openMetricsListeners(
-  server: Server,
-  { metrics: places, serve }: NodeConfig,
-): Promise<MetricsListeners> {
+export async function openMetricsListeners(server: Server, { metrics: places, serve }: NodeConfig): Promise<MetricsListeners> {
   const named = typeof serve.http === "object" ? serve.http : {};
   const { allowedHosts = [], allowedOrigins = [] } = named;
   const guard = { allowedHosts, allowedOrigins, advertised: (): readonly string[] => serve.advertise ?? [] };

@@ -187,7 +187,8 @@ function describeCommand(reader: command.CommandReader): Described {
   const change = op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
   if (change !== undefined) return describeChange(change);
   const operation = COMMAND_NAMES[op];
-  if (operation === undefined) return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
+  if (operation === undefined)
+    return { operation: op === command.OP_LEASE_RENEW ? "LeaseKeepAlive" : "Session", isRoutine: true };
   if (op === command.OP_COMPACT) return { operation, about: { before: String(reader.number(0)) } };
   const txn = op === command.OP_TXN ? readTxn(reader.value()) : undefined;
   if (typeof txn === "object") {

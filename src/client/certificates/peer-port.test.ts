@@ -27,10 +27,12 @@ for (const [name, peer, clientAuthority, expected] of CASES) {
       dataDir: "memory:",
       thread: "inline",
       peer: { listen: `127.0.0.1:${(await freePorts(1))[0]}`, ...peer },
-      log: ({ level, message }) => void (level === "warn" && logged.push(message)),
+      log: ({ level, message }) => void (level === "warn" && message.includes("peer port") && logged.push(message)),
     });
     await using _server =
-      clientAuthority === undefined ? undefined : await serve(engine, { listen: "127.0.0.1:0", tls: { ...MEMBER, ca: clientAuthority } });
+      clientAuthority === undefined
+        ? undefined
+        : await serve(engine, { listen: "127.0.0.1:0", tls: { ...MEMBER, ca: clientAuthority } });
     await engine.auth.addUser({ name: "root", roles: ["root"] });
     const warnings = async (): Promise<readonly string[]> => (await engine.maintenance.status()).warnings;
     assert.deepEqual(await warnings(), []);

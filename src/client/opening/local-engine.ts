@@ -111,7 +111,11 @@ export class LocalEngine extends NodeClient implements Engine {
     calls.featureLevel = opened.status.members.featureLevel;
     this.#status = status;
     if (settings.audit !== undefined) {
-      const audit = createAuditLog(settings.audit, { clock, member: status.node.name, warn: (...said) => status.log("warn", ...said) });
+      const audit = createAuditLog(settings.audit, {
+        clock,
+        member: status.node.name,
+        warn: (...said) => status.log("warn", ...said),
+      });
       context.audit = audit;
       calls.observeWrite = (batch, waiter, caller) => auditedWaiter(audit, batch, waiter, caller);
     }

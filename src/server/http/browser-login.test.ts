@@ -16,7 +16,9 @@ import { isInstalled } from "../test/wire.ts";
 function openBrowser(context: TestContext): (url: string, body: string) => Promise<unknown> {
   const profile = mkdtempSync(path.join(tmpdir(), "d-engine-browser-"));
   const flags = ["--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--remote-debugging-pipe"];
-  const child = spawn("chromium", [...flags, `--user-data-dir=${profile}`], { stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"] });
+  const child = spawn("chromium", [...flags, `--user-data-dir=${profile}`], {
+    stdio: ["ignore", "ignore", "ignore", "pipe", "pipe"],
+  });
   const ended = once(child, "exit");
   const waiting = new Map<number, (result: any) => void>();
   let [unread, lastId] = ["", 0];
@@ -47,39 +49,43 @@ function openBrowser(context: TestContext): (url: string, body: string) => Promi
 
 const skip = isInstalled("chromium") ? false : "there is no Chromium on this machine";
 
-test("A browser logs in with a cookie that neither scripts nor other origins can use", { skip, timeout: 120_000 }, async (context) => {
-  const { address, engine } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
-  // Another port of the same host is the same site. So the browser sends the cookie for its pages.
-  const neighbour = createServer((_request, response) => response.end("a page")).listen(0, "127.0.0.1");
-  context.after(() => neighbour.close().closeAllConnections());
-  await once(neighbour, "listening");
-  const run = openBrowser(context);
-  const own = `http://${address}/version`;
-  const putOverSocket = `const put = (key, protocols) => new Promise((resolve) => {
+test(
+  "A browser logs in with a cookie that neither scripts nor other origins can use",
+  { skip, timeout: 120_000 },
+  async (context) => {
+    const { address, engine } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
+    // Another port of the same host is the same site. So the browser sends the cookie for its pages.
+    const neighbour = createServer((_request, response) => response.end("a page")).listen(0, "127.0.0.1");
+    context.after(() => neighbour.close().closeAllConnections());
+    await once(neighbour, "listening");
+    const run = openBrowser(context);
+    const own = `http://${address}/version`;
+    const putOverSocket = `const put = (key, protocols) => new Promise((resolve) => {
     const socket = new WebSocket("ws://${address}/v3/kv/put", protocols);
     socket.onopen = () => socket.send(JSON.stringify({ key: btoa(key) }));
     socket.onmessage = ({ data }) => resolve(JSON.parse(data).message ?? "ok");
   });`;
-  const loggedIn = `${putOverSocket}
+    const loggedIn = `${putOverSocket}
     const before = (await fetch("/kv/a/1")).status;
     await fetch("/login", { method: "POST", body: JSON.stringify({ name: "ann", password: "ann" }) });
     const events = new EventSource("/kv/a/?prefix&watch");
     await new Promise((resolve) => (events.onopen = resolve));
     const event = new Promise((resolve) => events.addEventListener("put", ({ data }) => resolve(JSON.parse(data).key)));
     return [before, document.cookie, await put("a/1"), await event, (await fetch("/kv/a/1")).status];`;
-  assert.deepEqual(await run(own, loggedIn), [401, "", "ok", "a/1", 200]);
+    assert.deepEqual(await run(own, loggedIn), [401, "", "ok", "a/1", 200]);
 
-  const foreign = `${putOverSocket}
+    const foreign = `${putOverSocket}
     const simple = { method: "POST", mode: "no-cors", credentials: "include" };
     await fetch("http://${address}/v3/kv/put", { ...simple, body: JSON.stringify({ key: btoa("a/forged") }) });
     await fetch("http://${address}/logout", simple);
     return [await put("a/forged"), await put("a/2", ["Bearer", "${await tokenOf(address, "ann")}"])];`;
-  const { port } = neighbour.address() as AddressInfo;
-  assert.deepEqual(await run(`http://127.0.0.1:${port}/`, foreign), ["etcdserver: user name is empty", "ok"]);
-  assert.equal(await engine.get("a/forged"), undefined);
+    const { port } = neighbour.address() as AddressInfo;
+    assert.deepEqual(await run(`http://127.0.0.1:${port}/`, foreign), ["etcdserver: user name is empty", "ok"]);
+    assert.equal(await engine.get("a/forged"), undefined);
 
-  const loggedOut = `const before = (await fetch("/kv/a/1")).status;
+    const loggedOut = `const before = (await fetch("/kv/a/1")).status;
     await fetch("/logout", { method: "POST" });
     return [before, (await fetch("/kv/a/1")).status];`;
-  assert.deepEqual(await run(own, loggedOut), [200, 401]);
-});
+    assert.deepEqual(await run(own, loggedOut), [200, 401]);
+  },
+);

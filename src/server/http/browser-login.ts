@@ -46,5 +46,9 @@ function requestOf(body: Uint8Array): { readonly name: string; readonly password
 }
 
 function respond(call: HttpCall, token: string | undefined, body: object): void {
-  call.respond(200, { ...JSON_TYPE, "cache-control": "no-store", "set-cookie": cookieOf(call, token) }, `${JSON.stringify(body)}\n`);
+  call.respond(
+    200,
+    { ...JSON_TYPE, "cache-control": "no-store", "set-cookie": cookieOf(call, token) },
+    `${JSON.stringify(body)}\n`,
+  );
 }

@@ -69,9 +69,11 @@ function timeoutOf(call: HttpCall): number {
 
 /** A call of the gateway, as the handlers see it. */
 export class GatewayCall implements AsyncIterable<unknown> {
+  /** Called with the size of requests that have waited, when the handler takes them. */
+  onTaken: ((bytes: number) => void) | undefined;
   /** The requests that the handler has not taken yet. */
   readonly inbox: MessageQueue<unknown> = new MessageQueue(
-    () => {},
+    (_windowBytes, bytes) => this.onTaken?.(bytes),
     () => {},
   );
   readonly #method: ServedMethod;
@@ -123,6 +125,8 @@ export class GatewayCall implements AsyncIterable<unknown> {
   #finish(): void {
     this.#isEnded = true;
     clearTimeout(this.#timer);
+    // A handler must not wait for further requests, and none may pile up.
+    if (this.#method.kind === "bidi") this.inbox.end(new RpcError(GrpcStatus.CANCELLED, "the call has ended"));
   }
 
   header(name: string): string | undefined {

@@ -22,6 +22,15 @@ import {
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
 
+/** One body, or one message of a WebSocket, may have this many requests. */
+const REQUESTS_MAX = 1_000;
+/**
+ * A WebSocket is not read while its requests that wait take more than this. They wait, for example,
+ * until its token is checked. Each takes some memory besides its text.
+ */
+const WAITING_BYTES_HIGH = 32_768;
+const REQUEST_BYTES = 256;
+
 /** Finds the method of a path, and calls it. */
 export class Gateway {
   readonly #methods = new Map<string, ServedMethod>();
@@ -65,9 +74,15 @@ export class Gateway {
       return;
     }
     this.#stream(method, call, (stream) => {
+      let waitingBytes = 0;
+      const count = (bytes: number): void => call.setReading((waitingBytes += bytes) <= WAITING_BYTES_HIGH);
+      stream.onTaken = (bytes): void => count(-bytes);
       call.onMessage = (text): void => {
         try {
-          for (const request of this.#requestsOf(method, text)) stream.inbox.add(request, 0, 0);
+          for (const object of objectsIn(text)) {
+            const bytes = REQUEST_BYTES + object.length;
+            if (!stream.inbox.add(this.#requestOf(method, object), 0, bytes)) count(bytes);
+          }
         } catch (error) {
           stream.fail(error);
         }
@@ -177,6 +192,7 @@ function objectsIn(text: string): string[] {
       else if (c === '"') isText = false;
     } else if (c === "{") {
       if (depth++ === 0) from = i;
+      if (objects.length === REQUESTS_MAX) throw new MalformedMessage(`a body has at most ${REQUESTS_MAX} requests`);
     } else if (depth === 0) {
       if (!/\s/.test(c ?? "")) throw new MalformedMessage("the body is not JSON");
     } else if (c === '"') isText = true;

@@ -110,7 +110,9 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
   const asked = Number(call.query.get("limit") ?? LIST_LIMIT);
   if (!Number.isInteger(asked) || asked < 1) throw invalidArgument("limit", `it must be an integer from 1 to ${LIST_LIMIT}`);
   const limit = Math.min(asked, LIST_LIMIT);
-  const { count, revision } = await backend.clientOf(caller).range(rangeOf(prefix), { ...readOptionsOf(call), limit: 1, keysOnly: true });
+  const { count, revision } = await backend
+    .clientOf(caller)
+    .range(rangeOf(prefix), { ...readOptionsOf(call), limit: 1, keysOnly: true });
   let text = `${json({ revision, count, more: count > limit })
     .trimEnd()
     .slice(0, -1)},"kvs":[`;

@@ -105,6 +105,20 @@ test("The gateway takes tokens from etcd's headers, and refuses as etcd does", S
   assert.equal(await statusOf(address, "GET /metrics"), 200);
 });
 
+test("A body has a bound on its requests, and a WebSocket that waits for its token loses none", SOON, async (context) => {
+  const { address } = await startWithUsers(context);
+  const flood = await fetch(`http://${address}/v3/watch`, { method: "POST", body: "{}".repeat(1_000_000) });
+  assert.equal(flood.status, 400);
+  assert.match(await flood.text(), /at most 1000 requests/);
+  const socket = new WebSocket(`ws://${address}/v3/lease/keepalive`, ["Bearer", await tokenOf(address, "ann")]);
+  context.after(() => socket.terminate());
+  await once(socket, "open");
+  // The handler takes only some hundred at a time, so the connection is paused again and again.
+  for (let i = 0; i < 30; i++) socket.send(`{"ID":"1"${" ".repeat(200)}}`.repeat(100));
+  let answers = 0;
+  await new Promise((resolve) => socket.on("message", () => ++answers === 3_000 && resolve(undefined)));
+});
+
 test("A stream of events ends with the reason when its right ends, before any later event", SOON, async (context) => {
   const { address, engine } = await startWithUsers(context);
   const open = (headers: Headers = {}): Promise<Response> => fetch(`http://${address}/kv/a/?prefix&watch`, { headers });
@@ -161,7 +175,11 @@ test("A cookie counts for the server's own pages alone, even if all origins are 
 test("Over TLS a certificate names the user on every path, except for a foreign page", SOON, async (context) => {
   const authority = certificateFor("authority", "authority");
   const tls = { ...certificateFor("server", "server", authority), ca: authority.cert };
-  const { address, engine } = await startServed(context, { tls, auth: { certificateUser: "cn" }, http: { allowedOrigins: ["*"] } });
+  const { address, engine } = await startServed(context, {
+    tls,
+    auth: { certificateUser: "cn" },
+    http: { allowedOrigins: ["*"] },
+  });
   await engine.auth.addUser({ name: "root", password: "root", roles: ["root"] });
   await engine.auth.enable();
   const ask = async (path: string, options: RequestOptions, body = '{"key":"YQ=="}'): Promise<IncomingMessage> => {

@@ -73,7 +73,13 @@ function tableOf({ backend, methods, metrics, metricsAccess }: Omit<RouteParts, 
       rule: write,
       answer: ({ call, caller }) => deleteKeys(backend.clientOf(caller), call),
     },
-    { operation: "Authenticate", path: /^\/login$/, method: "POST", rule: OPEN, answer: (it) => logIn(it.call, it.context, authenticate) },
+    {
+      operation: "Authenticate",
+      path: /^\/login$/,
+      method: "POST",
+      rule: OPEN,
+      answer: (it) => logIn(it.call, it.context, authenticate),
+    },
     { operation: "LogOut", path: /^\/logout$/, method: "POST", rule: OPEN, answer: ({ call }) => logOut(call) },
     {
       operation: "Metrics",
@@ -84,7 +90,12 @@ function tableOf({ backend, methods, metrics, metricsAccess }: Omit<RouteParts, 
       answer: async ({ call }) => call.respond(200, { "content-type": metrics.contentType }, await metrics.text()),
     },
     { ...probe, operation: "Health", path: /^\/health$/, answer: ({ call }) => answerHealth(backend, call) },
-    { ...probe, operation: "Health", path: /^\/(?:livez|readyz)(?:\/[^/]*)?$/, answer: ({ call }) => answerChecks(backend, call) },
+    {
+      ...probe,
+      operation: "Health",
+      path: /^\/(?:livez|readyz)(?:\/[^/]*)?$/,
+      answer: ({ call }) => answerChecks(backend, call),
+    },
     { operation: "Version", path: /^\/version$/, method: "GET", rule: OPEN, answer: ({ call }) => answerVersion(call) },
   ];
 }

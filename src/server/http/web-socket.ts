@@ -135,6 +135,13 @@ export class WebSocketCall extends Http1Head implements HttpCall {
 
   begin(): void {}
 
+  /** With false, no more is read from the connection. What was read already still arrives. */
+  setReading(isReading: boolean): void {
+    if (isReading !== this.#webSocket.isPaused) return;
+    if (isReading) this.#webSocket.resume();
+    else this.#webSocket.pause();
+  }
+
   /** Sends a line as one message, which may take several writes. */
   write(part: string | Uint8Array): boolean {
     const bytes = bytesOf(part);

@@ -27,7 +27,10 @@ export async function startWithUsers(
 
 /** Logs in through the JSON gateway. */
 export async function tokenOf(address: string, name: string, password: string = name): Promise<string> {
-  const answer = await fetch(`http://${address}/v3/auth/authenticate`, { method: "POST", body: JSON.stringify({ name, password }) });
+  const answer = await fetch(`http://${address}/v3/auth/authenticate`, {
+    method: "POST",
+    body: JSON.stringify({ name, password }),
+  });
   return ((await answer.json()) as { readonly token: string }).token;
 }
 
