@@ -326,20 +326,12 @@ const EFFECTS: Readonly<
     5_000,
   ],
   "front-ends": [["--front-ends", "3"], ({ serve: { frontEnds } }) => frontEnds, 3],
-  "allowed-hosts": [
-    ["--allowed-hosts", "a,b"],
-    httpOf,
-    { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true, metrics: undefined },
-  ],
-  "enable-grpc-gateway": [
-    ["--enable-grpc-gateway=false"],
-    httpOf,
-    { allowedHosts: [], allowedOrigins: [], gateway: false, metrics: undefined },
-  ],
+  "allowed-hosts": [["--allowed-hosts", "a,b"], httpOf, { allowedHosts: ["a", "b"], allowedOrigins: [], gateway: true }],
+  "enable-grpc-gateway": [["--enable-grpc-gateway=false"], httpOf, { allowedHosts: [], allowedOrigins: [], gateway: false }],
   "allowed-origins": [
     ["--allowed-origins", "https://a"],
     httpOf,
-    { allowedHosts: [], allowedOrigins: ["https://a"], gateway: true, metrics: undefined },
+    { allowedHosts: [], allowedOrigins: ["https://a"], gateway: true },
   ],
   "metrics-access": [
     ["--metrics-access", "root"],
