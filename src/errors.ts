@@ -20,8 +20,21 @@ export interface ErrorDetails {
   ABORTED: { readonly reason: unknown };
   CLOSED: Record<never, never>;
   /** The call was refused at once, and nothing was done. */
-  OVERLOADED: { readonly limit: string; readonly max: number; readonly retryAfterMs: number };
-  NO_SPACE: { readonly of: "quota" | "disk" | "keys"; readonly used: number; readonly max: number };
+  OVERLOADED: {
+    readonly limit: string;
+    readonly max: number;
+    readonly retryAfterMs: number;
+    readonly user?: string;
+    readonly prefix?: string;
+  };
+  /** `user` or `prefix` is there, in both codes, if the call has met the limit of a user or a prefix. */
+  NO_SPACE: {
+    readonly of: "quota" | "disk" | "keys";
+    readonly used: number;
+    readonly max: number;
+    readonly user?: string;
+    readonly prefix?: string;
+  };
   DISK_FAILED: { readonly operation: string; readonly path: string; readonly errno: string };
   CORRUPT: { readonly path: string; readonly offset: number; readonly expected: string; readonly found: string };
   COMPACTED: { readonly compactRevision: number };

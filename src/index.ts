@@ -30,7 +30,17 @@ export type {
   TxnOp,
   TxnResult,
 } from "./client/transaction.ts";
-export type { Auth, AuthRole, AuthStatus, AuthUser, NewUser, Permission } from "./client/auth.ts";
+export type {
+  Auth,
+  AuthRole,
+  AuthStatus,
+  AuthUser,
+  LimitsOf,
+  LimitStatus,
+  NewUser,
+  Permission,
+  UsageLimits,
+} from "./client/auth.ts";
 export type { CloseOptions, EngineState, LeaderInfo } from "./client/engine.ts";
 export type { RecoverOptions, RecoverResult } from "./client/opening/recover.ts";
 export type { RestoreOptions, RestoreResult } from "./client/opening/restore.ts";

@@ -13,7 +13,7 @@ import { usableMemory } from "../host/node-memory.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { Random } from "../host/random.ts";
 import type { ReadWaiter, WriteWaiter } from "../client/calls/call-sender.ts";
-import type { Members } from "../client/cluster.ts";
+import type { Members, Status } from "../client/cluster.ts";
 import type { Engine } from "../client/engine.ts";
 import type { Consistency } from "../client/kv.ts";
 import { internalsOf, type EngineInternals } from "../client/opening/engine-internals.ts";
@@ -31,6 +31,7 @@ import type { Client } from "../client/client.ts";
 import { createUserClient } from "../client/opening/user-client.ts";
 import type { WatchRights } from "../client/watches/judged-watch.ts";
 import type { Caller } from "../core/kv/accounts/caller.ts";
+import { LocalMaintenance } from "../client/cluster/maintenance.ts";
 
 /**
  * How long the server itself waits for its cluster, in milliseconds. It is etcd's 5 seconds and two
@@ -234,6 +235,11 @@ export class Backend {
     const watch = new BackendWatch(this.watches, order, sink, caller && this.contextOf(caller).calls);
     watch.open();
     return watch;
+  }
+
+  /** Resolves with a status that names no user and no prefix. */
+  status(): Promise<Status> {
+    return new LocalMaintenance(this.#internals.context, this.#internals.status).readStatus({});
   }
 
   /** Returns the ids of all leases, in the order in which they expire. */

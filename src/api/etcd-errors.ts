@@ -150,7 +150,9 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
       return etcdError("tooManyRequests");
     case "NO_SPACE":
-      return etcdError("noSpace");
+      // With etcd's text, an operator would look for an alarm that does not exist.
+      if ((error.details.user ?? error.details.prefix) === undefined) return etcdError("noSpace");
+      return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
     case "DISK_FAILED":
     case "CORRUPT":
       return etcdError("corrupt");

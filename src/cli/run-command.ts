@@ -23,6 +23,7 @@ const READS: ReadonlySet<string> = new Set([
   "role get",
   "role list",
   "auth status",
+  "limit list",
 ]);
 
 /** Runs a command. Never rejects. An error is reported on standard error and by the exit code. */

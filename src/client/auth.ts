@@ -2,7 +2,7 @@
  * Users, roles and permissions. They are etcd's, so `etcdctl user` and `etcdctl role` show and change
  * the same. docs/auth.md is the guide.
  */
-import type { CallOptions, Target } from "./kv.ts";
+import type { CallOptions, Key, Target } from "./kv.ts";
 
 /** Allows a role to read or to write a key or a range. */
 export interface Permission {
@@ -34,6 +34,40 @@ export interface AuthStatus {
   readonly enabled: boolean;
   /** It begins at 1, and each change of a user or a role adds 1. */
   readonly revision: number;
+}
+
+/** Who has limits. A prefix has 1 to 256 bytes. In answers it is text if it is UTF-8. */
+export type LimitsOf = { readonly user: string } | { readonly prefix: Key };
+
+/** The limits of a user or a prefix. All are whole numbers. What is left out has no limit. */
+export interface UsageLimits {
+  /**
+   * The bytes of the live keys and their values. A prefix counts the keys under it, and a user all keys
+   * that it may write. A write that would exceed this, or `keysMax`, rejects with NO_SPACE.
+   */
+  readonly bytesMax?: number | undefined;
+  readonly keysMax?: number | undefined;
+  /** The open watches on each member. One more ends with OVERLOADED. */
+  readonly watchesMax?: number | undefined;
+  /**
+   * Reads, writes and grants of leases on each member. It is at least 1. Those of one second may come at
+   * once, and more reject with OVERLOADED. Deletions and renewals of leases are not counted.
+   */
+  readonly operationsPerSecondMax?: number | undefined;
+}
+
+export interface LimitStatus {
+  readonly of: LimitsOf;
+  readonly limits: UsageLimits;
+  readonly used: {
+    /** Both are counted only if there is `bytesMax` or `keysMax`. They are equal on all members. */
+    readonly bytes: number | undefined;
+    readonly keys: number | undefined;
+    /** These are of the member that answers. Operations count from when the limits were set, or it started. */
+    readonly watches: number;
+    readonly operations: number;
+    readonly refusedOperations: number;
+  };
 }
 
 /**
@@ -74,4 +108,12 @@ export interface Auth {
   grantPermission(role: string, permission: Permission, options?: CallOptions): Promise<void>;
   /** The target must be that of a permission. A part of one cannot be revoked. */
   revokePermission(role: string, target: Target, options?: CallOptions): Promise<void>;
+
+  /**
+   * Replaces all limits of a user or a prefix, so `{}` removes them. They hold while auth is off, too.
+   * A lower limit deletes no key and ends no watch. Rejects with REFUSED if 1,024 others have limits.
+   */
+  setLimits(of: LimitsOf, limits: UsageLimits, options?: CallOptions): Promise<void>;
+  /** Returns all limits with their use, those of users first. A user without the role "root" gets its own. */
+  limits(options?: CallOptions): Promise<readonly LimitStatus[]>;
 }

@@ -2,6 +2,7 @@
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { CertificateStatus, FeatureLevelState } from "../node/context/boundary.ts";
+import type { LimitStatus } from "./auth.ts";
 
 export type { CertificateStatus, FeatureLevelState } from "../node/context/boundary.ts";
 
@@ -149,6 +150,8 @@ export interface Status {
   readonly featureLevels: FeatureLevelState;
   /** The certificates that this process shows to other members and to clients. */
   readonly certificates: readonly CertificateStatus[];
+  /** The limits of users and prefixes, with their use. A user without the role "root" sees only its own. */
+  readonly limits: readonly LimitStatus[];
 }
 
 /** The calls for operators. */

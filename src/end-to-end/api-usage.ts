@@ -397,6 +397,7 @@ export async function users(engine: Engine): Promise<Client> {
   await auth.addRole({ name: "billing", permissions: [{ access: "readwrite", target: { prefix: "billing/" } }] });
   await auth.addUser({ name: "root", password: "secret", roles: ["root"] });
   await auth.addUser({ name: "plugin" });
+  await auth.setLimits({ user: "plugin" }, { keysMax: 1_000, operationsPerSecondMax: 100 });
   await auth.grantRole("plugin", "billing");
   await auth.grantPermission("billing", { access: "read", target: "config/currency" });
   await auth.revokePermission("billing", "config/currency");

@@ -1,9 +1,11 @@
 /** Describes how a node stands, for everybody who asks. All values are read at that moment. */
-import type { CertificateStatus, FeatureLevelState, NodeInspection } from "./context/boundary.ts";
+import type { CertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "./context/boundary.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { StatusReport } from "./state-reports.ts";
 import type { Proposals } from "./consensus/proposals.ts";
 import type { Quota } from "./stored/quota.ts";
+import type { Call } from "./context/call-table.ts";
+import type { KvMachine } from "../core/kv/machine/machine.ts";
 
 /** This needs no leader and no majority. Before the founding of its cluster all numbers are 0. */
 export function inspect(
@@ -16,6 +18,7 @@ export function inspect(
     readonly peerPortWarning: string | undefined;
     readonly featureLevels: FeatureLevelState;
     readonly laggingLearners: readonly string[];
+    readonly limitsOf: Call<"inspect">["limitsOf"];
   },
 ): NodeInspection {
   const { space, status, proposals, certificates, featureLevels, laggingLearners } = parts;
@@ -40,5 +43,15 @@ export function inspect(
     peerPortWarning: parts.peerPortWarning,
     featureLevels,
     laggingLearners,
+    limits: state.kv === undefined ? [] : inspectLimits(state.kv, parts.limitsOf),
   };
+}
+
+function inspectLimits(kv: KvMachine, of: Call<"inspect">["limitsOf"]): readonly LimitInspection[] {
+  if (of === undefined) return [];
+  const { limits } = kv.accounts;
+  return (of === "all" ? [...limits.all()] : [limits.get(of) ?? []].flat()).map((limit) => {
+    const amount = kv.amountOf(limit);
+    return { ...limit, keys: amount?.keys, bytes: amount?.bytes };
+  });
 }

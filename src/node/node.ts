@@ -636,7 +636,7 @@ export class Node {
         this.#peerPortWarning = peerPortWarning;
         this.#certificates = certificates;
       },
-      inspect: ({ call }) => this.#onInspect(call),
+      inspect: (call) => this.#onInspect(call),
       attach: ({ call }) => {
         const { status } = this.#status;
         this.#outbox.push({ kind: "opened", status, shared: this.#state.shared(), firstCall: call });
@@ -658,7 +658,7 @@ export class Node {
     }
   }
 
-  #onInspect(call: CallId): void {
+  #onInspect({ call, limitsOf }: ToNode & { readonly kind: "inspect" }): void {
     const parts = {
       space: this.#quota,
       status: this.#status,
@@ -667,14 +667,12 @@ export class Node {
       peerPortWarning: this.#peerPortWarning,
       laggingLearners: this.#lagging.names(),
       featureLevels: this.#levels.state(),
+      limitsOf,
     };
     this.#outbox.push({ kind: "inspect", call, inspection: inspect(this.#context, parts) });
   }
 
-  #addWrite(
-    write: Pick<ToNode & { readonly kind: "write" }, "call" | "record" | "commands" | "timeoutMs" | "inSessions" | "isUrgent">,
-    now: number,
-  ): void {
+  #addWrite(write: Parameters<Proposals["add"]>[0], now: number): void {
     this.#proposals.add(write, now);
     this.#expireBy(now + write.timeoutMs);
   }
@@ -798,7 +796,7 @@ export class Node {
   #refuse(call: ToNode): void {
     if (call.kind === "close") return this.#close(this.#turnNow, call.timeoutMs);
     // Callers ask how a node stands above all when it has failed.
-    if (call.kind === "inspect" && this.#phase !== "closed") return this.#onInspect(call.call);
+    if (call.kind === "inspect" && this.#phase !== "closed") return this.#onInspect(call);
     const id = answeredCall(call);
     if (id !== undefined) this.#outbox.push({ kind: "failed", call: id, error: toWire(endError(this.#failure, false)) });
   }

@@ -17,6 +17,7 @@ import { etcdError, wireError } from "../etcd-errors.ts";
 import type { Login, Logins } from "../logins/logins.ts";
 import { HeldCall } from "./held-call.ts";
 import type { Rule } from "./rule.ts";
+import { limitError } from "../../client/calls/limit-errors.ts";
 
 /** The handler of any method (ServiceHandlers). */
 // oxlint-disable-next-line typescript/no-explicit-any -- requests and calls of one method agree; a table of all cannot say so
@@ -137,6 +138,7 @@ export class Guard {
     if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
     const login =
       this.#audit === undefined ? admitted : { endsAtMs: admitted.endsAtMs, caller: this.#located(admitted.caller, call) };
+    if (this.#gate.throttle.isActive) this.#count(request, login.caller, needs);
     if (judging === "write" && isRecipe !== true) return this.#handler(request, call, login.caller);
     const result = this.#isHeld
       ? this.#runHeld(request, held ?? new HeldCall(call, this.#kind !== "unary"), login, needs ?? this.#needs(request))
@@ -145,6 +147,13 @@ export class Guard {
         : this.#handler(request, call, login.caller);
     if (isRecipe !== true || !(result instanceof Promise)) return result;
     return result.catch((error: unknown) => Promise.reject(this.#wireError(error) as Error));
+  }
+
+  /** Throws if the request is an operation, and its user or a prefix has had too many. */
+  #count(request: unknown, caller: Caller, needs: readonly Need[] | undefined): void {
+    if (this.#rule.isOperation?.(request, this.#txnOpsMax) !== true) return;
+    const excess = this.#gate.throttle.take(caller, needs ?? this.#needs(request));
+    if (excess !== undefined) throw this.#wireError(limitError(excess));
   }
 
   #runRead(request: unknown, call: CallContext, caller: Caller, needs: readonly Need[] | undefined): unknown {

@@ -20,6 +20,11 @@ export interface Rule<Request> {
    * tells before it looks at the token. A stream of requests has needs as a whole, and gets none here.
    */
   readonly needs: (request: Request, txnOpsMax: number) => readonly Need[];
+  /**
+   * Tells whether the guard counts the request for limits of operations. It does not count deletions and
+   * renewals, nor a call whose handler uses the caller's own client, because that counts by itself.
+   */
+  readonly isOperation?: (request: Request, txnOpsMax: number) => boolean;
   /** Locks and elections tell a denial with the code UNKNOWN, as in etcd. */
   readonly isRecipe?: boolean;
   /** A held call whose token has become bad is ended this much later. Its handler must judge each request. */

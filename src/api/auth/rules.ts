@@ -4,7 +4,7 @@
  */
 import { prefixEnd } from "../../core/bytes.ts";
 import { NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER, type Need } from "../../core/kv/accounts/judge.ts";
-import { needsOfTxn, needsOfWrite } from "../../core/kv/commands/command-needs.ts";
+import { isDeletion, needsOfTxn, needsOfWrite } from "../../core/kv/commands/command-needs.ts";
 import { etcdError } from "../etcd-errors.ts";
 import { readInterval } from "../intervals.ts";
 import { NO_ID, type MessageName, type ProtoMessage } from "../schema/messages.ts";
@@ -30,6 +30,7 @@ const OPEN: Rule<unknown> = { judging: "open", needs: () => NEEDS_NOTHING };
 const IN_BAND: Rule<unknown> = { judging: "inBand", needs: () => NEEDS_NOTHING };
 const anyUser = (judging: Judging): Rule<unknown> => ({ judging, needs: () => NEEDS_USER });
 const admin = (judging: Judging): Rule<unknown> => ({ judging, needs: () => NEEDS_ADMIN });
+const isOperation = (): boolean => true;
 const read = (where: Parameters<typeof needsOfWrite>[0]): readonly Need[] => [{ kind: "read", where }];
 
 function keysOf({
@@ -50,6 +51,7 @@ function needsOfRange(request: ProtoMessage<"etcdserverpb.RangeRequest">): reado
 
 const CANDIDATE: Rule<{ readonly name: Uint8Array }> = {
   judging: "held",
+  isOperation,
   isRecipe: true,
   needs: ({ name }) => needsOfWrite(candidatesOf(name), true),
 };
@@ -65,10 +67,11 @@ const LEADER_KEY: Rule<{ readonly leader?: { readonly key: Uint8Array } | undefi
 
 export const RULES: Rules = {
   "etcdserverpb.KV": {
-    Range: { judging: "read", needs: needsOfRange },
-    RangeStream: { judging: "held", needs: needsOfRange },
+    Range: { judging: "read", isOperation, needs: needsOfRange },
+    RangeStream: { judging: "held", isOperation, needs: needsOfRange },
     Put: {
       judging: "write",
+      isOperation,
       needs: (request) => {
         checkPutRequest(request);
         return needsOfWrite(request.key, request.prev_kv, request.lease === NO_ID ? undefined : request.lease);
@@ -76,13 +79,17 @@ export const RULES: Rules = {
     },
     DeleteRange: { judging: "write", needs: (request) => needsOfWrite(keysOf(request), request.prev_kv) },
     // Its handler judges a transaction that only reads when the answer is there.
-    Txn: { judging: "write", needs: (request, txnOpsMax) => needsOfTxn(txnCommand(request, txnOpsMax)) },
+    Txn: {
+      judging: "write",
+      isOperation: (request, txnOpsMax) => !isDeletion(txnCommand(request, txnOpsMax)),
+      needs: (request, txnOpsMax) => needsOfTxn(txnCommand(request, txnOpsMax)),
+    },
     Compact: admin("write"),
   },
   "etcdserverpb.Watch": { Watch: IN_BAND },
   // The keys of a lease are judged where they are known: in the machine, or in the answer.
   "etcdserverpb.Lease": {
-    LeaseGrant: anyUser("write"),
+    LeaseGrant: { ...anyUser("write"), isOperation },
     LeaseRevoke: anyUser("write"),
     LeaseKeepAlive: anyUser("held"),
     LeaseTimeToLive: anyUser("read"),
@@ -144,9 +151,9 @@ export const RULES: Rules = {
   },
   "v3electionpb.Election": {
     Campaign: CANDIDATE,
-    Proclaim: LEADER_KEY,
+    Proclaim: { ...LEADER_KEY, isOperation },
     Resign: LEADER_KEY,
-    Leader: { judging: "read", isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
+    Leader: { judging: "read", isOperation, isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
     Observe: { judging: "held", isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
   },
   "d_engine.client.RaftClientService": {
@@ -157,8 +164,8 @@ export const RULES: Rules = {
         return key === undefined ? NEEDS_USER : needsOfWrite(key, command?.compare_and_swap !== undefined);
       },
     },
-    HandleClientRead: { judging: "read", needs: ({ keys }) => [...NEEDS_USER, ...keys.flatMap(read)] },
-    HandleClientScan: { judging: "read", needs: ({ prefix }) => read({ start: prefix, end: prefixEnd(prefix) }) },
+    HandleClientRead: { judging: "read", isOperation, needs: ({ keys }) => [...NEEDS_USER, ...keys.flatMap(read)] },
+    HandleClientScan: { judging: "read", isOperation, needs: ({ prefix }) => read({ start: prefix, end: prefixEnd(prefix) }) },
     // The watch judges its own keys.
     Watch: anyUser("held"),
     WatchMembership: anyUser("held"),
@@ -172,7 +179,11 @@ export const RULES: Rules = {
     // Each request of the stream is judged by client/auth/call-needs.ts. In the grace its client
     // gets the answers to the writes under way, such as the one that has turned auth on.
     Calls: { ...anyUser("held"), graceMs: 800 },
-    History: { judging: "read", needs: ({ key }) => read(keysOf({ key, range_end: new Uint8Array(0) })) },
+    History: {
+      judging: "read",
+      isOperation: ({ from_revision: from }) => from === 0,
+      needs: ({ key }) => read(keysOf({ key, range_end: new Uint8Array(0) })),
+    },
   },
   "grpc.health.v1.Health": { Check: OPEN, Watch: OPEN },
   "grpc.reflection.v1.ServerReflection": { ServerReflectionInfo: anyUser("held") },

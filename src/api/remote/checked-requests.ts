@@ -46,6 +46,8 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_SESSION_CLOSE,
   command.OP_ACCOUNTS,
 ]);
+/** A client needs a session before it can change accounts. */
+const ACCOUNT_OPS: ReadonlySet<number> = new Set([command.OP_ACCOUNTS, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
 /** For each thousand watches, progress is at least this far apart. So telling it cannot fill a thread. */
 const PROGRESS_MS_MIN = 100;
 const PAGE_BYTES_MAX: number = 1 << 20;
@@ -73,7 +75,7 @@ export function checkedCall(request: RemoteRequest, limits: MemberLimits): Answe
     demand(list === "none" || list === "users" || list === "roles", "the list of accounts is unknown");
     return { kind: "accounts", ...asked, list };
   }
-  if (request.inspect !== undefined) return { kind: "inspect", ...asked };
+  if (request.inspect !== undefined) return { kind: "inspect", ...asked, limitsOf: "all" };
   if (hash !== undefined) return { kind: "hash", ...asked, revision: hash };
   if (backup !== undefined) return { kind: "backup", ...asked, backup };
   if (to !== undefined) return { kind: "moveLeader", ...asked, to: to === "" ? undefined : memberId(to) };
@@ -101,16 +103,18 @@ export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, other
 function checkedWrite(
   { commands: bytes, session }: ProtoMessage<"d_engine.remote.Write">,
   limits: MemberLimits,
-): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent"> {
+): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isOfAccounts"> {
   const reader = new command.CommandReader();
   // The members judge whether their cluster has reached the level of a command.
   reader.open(bytes, FEATURE_LEVEL);
   let commands = 0;
   let isUrgent = true;
+  let isOfAccounts = true;
   for (let at = 0; at < bytes.length; at += reader.length) {
     demand(commands < CLIENT_SESSION.window, `a write has at most ${CLIENT_SESSION.window} commands`);
     checkNextCommand(reader, commands++, limits);
     isUrgent &&= reader.op === command.OP_LEASE_RENEW;
+    isOfAccounts &&= ACCOUNT_OPS.has(reader.op);
   }
   demand(commands > 0, "a write has at least one command");
   const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes.length);
@@ -120,7 +124,7 @@ function checkedWrite(
     demand(session.acked < session.sequence, "a write comes after those that were acknowledged");
     writeBatchSession(record, session);
   }
-  return { record, commands, inSessions: session !== undefined, isUrgent };
+  return { record, commands, inSessions: session !== undefined, isUrgent, isOfAccounts };
 }
 
 function checkNextCommand(reader: command.CommandReader, place: number, limits: MemberLimits): void {

@@ -22,6 +22,7 @@ import {
 import { RelayedWatch, type WatchOutlet } from "./relayed-watch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { UserCalls } from "../../client/auth/user-calls.ts";
+import { reserveOf, RESERVE } from "../../client/calls/reserves.ts";
 
 /** The calls of one stream: those under way, and as many scans and backups between two pages. */
 const RELAYED_MAX = 2 * STREAM_CALLS_MAX;
@@ -159,7 +160,9 @@ export class ServedStream implements WatchOutlet {
   #relay(request: RemoteRequest): void {
     const call = checkedCall(request, this.#limits);
     // The node has its own bound on the bytes of writes.
-    const bytes = CALL_BYTES + ((request.read?.keys ?? request.range?.txn ?? request.read_txn)?.length ?? 0);
+    const askedBytes = (request.read?.keys ?? request.range?.txn ?? request.read_txn)?.length ?? 0;
+    // Calls with reserved capacity take none of the room, which the reads of others may have filled.
+    const bytes = reserveOf(call) === RESERVE.none ? CALL_BYTES + askedBytes : 0;
     if (this.#calls.size >= RELAYED_MAX || !this.#options.room.keep(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: 50 };
       throw new EngineError("OVERLOADED", "too many calls of remote clients are under way on this member", details);

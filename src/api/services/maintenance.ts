@@ -141,7 +141,7 @@ function downgrade(
  */
 export async function sizesAndWarnings(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   try {
-    const status = await context.backend.client.maintenance.status();
+    const status = await context.backend.status();
     const { dataBytes, dataBytesMax, diskBytes, certificates, linkProblems, featureLevels } = status;
     const warnings = [
       ...status.warnings,

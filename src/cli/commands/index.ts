@@ -17,6 +17,7 @@ import { elect } from "./elect.ts";
 import { get } from "./get.ts";
 import { history } from "./history.ts";
 import { leaseGrant, leaseKeepAlive, leaseList, leaseRevoke, leaseTimeToLive } from "./lease.ts";
+import { limitCommands } from "./limit.ts";
 import { lock } from "./lock.ts";
 import { locks } from "./locks.ts";
 import { tree } from "./tree.ts";
@@ -65,6 +66,7 @@ export const commands: readonly ProgramCommand[] = [
   ...roleCommands,
   ...authCommands,
   authRecover,
+  ...limitCommands,
   ...certsCommands,
   checkPerf,
   devOf(() => commands),

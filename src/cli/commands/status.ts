@@ -5,6 +5,8 @@ import { statusJson } from "./endpoint.ts";
 import { isJson, type ProgramCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { size, table } from "../output.ts";
+import { limitRows, limitsJson, readLimits } from "./limit.ts";
+import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 
 /** Shows the feature level, and who holds an upgrade back. A real etcd has no such level. */
 function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
@@ -44,11 +46,13 @@ export const status: ProgramCommand = {
         throw new ExitError(EXIT.unavailable, [...answer.errors, ...answer.warnings].join("; "));
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
       const count = await countKeys(remote);
+      // A real etcd has no limits, and neither has a cluster whose members may be of the first version.
+      const limits = (answer.featureLevels?.cluster ?? 0) < ACCOUNTS_LEVEL ? [] : await readLimits(remote, world);
       const leader = members.find(({ ID }) => ID === answer.leader);
       if (isJson(line, world)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", answer }) as Record<string, unknown>;
         await world.print(
-          `${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })) })}\n`,
+          `${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
         );
       } else {
         const revision = answer.header?.revision ?? 0;
@@ -71,6 +75,7 @@ export const status: ProgramCommand = {
             ["on disk", size(answer.dbSize)],
             ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],
             ...levelRows(answer.featureLevels),
+            ...limitRows(limits).map((row) => ["limit", row.join(": ")]),
             ...answer.warnings.map((warning) => ["warning", warning]),
           ]),
         );

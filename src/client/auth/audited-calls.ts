@@ -5,6 +5,7 @@
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { bytesOfMapKey } from "../../core/bytes.ts";
 import { readAccountChange, type AccountChange } from "../../core/kv/accounts/account-change.ts";
+import { intervalOfPrefix } from "../../core/kv/accounts/account-limits.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { Need } from "../../core/kv/accounts/judge.ts";
 import * as command from "../../core/kv/commands/command.ts";
@@ -53,6 +54,7 @@ const ACCOUNT_NAMES: Readonly<Record<AccountChange["kind"], string>> = {
   deleteRole: "RoleDelete",
   grantPermission: "RoleGrantPermission",
   revokePermission: "RoleRevokePermission",
+  setLimits: "LimitSet",
   logIn: "Authenticate",
 };
 
@@ -204,6 +206,12 @@ function describeCommand(reader: command.CommandReader): Described {
 
 /** Picks fields one by one, so that a hash or a digest cannot get through. */
 function describeChange(change: AccountChange): Described {
+  if (change.kind === "setLimits") {
+    const { of } = change;
+    const values = Object.fromEntries(Object.entries(change.values).map(([name, max]) => [name, String(max)]));
+    const keys = "prefix" in of ? keysOf([{ kind: "write", where: intervalOfPrefix(of.prefix) }]) : [];
+    return { operation: ACCOUNT_NAMES.setLimits, keys, about: { ...("user" in of ? of : {}), ...values } };
+  }
   const grants = "grant" in change ? [change.grant] : "grants" in change ? change.grants : [];
   const bounds = "key" in change ? [[change.key, change.end] as const] : grants.map(([, key, end]) => [key, end] as const);
   const about = {

@@ -1,29 +1,38 @@
 /** The calls on users and roles. Each change becomes one command. */
-import { isUtf8 } from "node:buffer";
 import { bytesOfMapKey, equalBytes, mapKey, prefixEnd } from "../../core/bytes.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { isAccountName } from "../../core/kv/accounts/caller.ts";
 import { isGrant, type Grant } from "../../core/kv/accounts/grants.ts";
-import { KEY_BYTES_MAX, NAME_LENGTH_MAX, ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../../core/kv/limits.ts";
+import {
+  KEY_BYTES_MAX,
+  LIMITED_PREFIX_BYTES_MAX,
+  NAME_LENGTH_MAX,
+  ROLE_GRANTS_MAX,
+  USER_ROLES_MAX,
+} from "../../core/kv/limits.ts";
 import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { invalidArgument } from "../../errors.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
-import type { Auth, AuthStatus, NewUser, Permission, AuthRole, AuthUser } from "../auth.ts";
+import type { Auth, AuthStatus, NewUser, Permission, AuthRole, AuthUser, LimitsOf, LimitStatus, UsageLimits } from "../auth.ts";
 import { namingAccount } from "../calls/account-errors.ts";
 import { toInterval, toKey } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/call-context.ts";
-import { checkChoice, checkOptions, describeValue, isKey } from "../checks.ts";
-import type { CallOptions, Key, Target } from "../kv.ts";
+import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../checks.ts";
+import type { CallOptions, Target } from "../kv.ts";
 import { hashPassword } from "./passwords.ts";
+import { LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
+import { limitStatusesOf, shownKey } from "../calls/limit-errors.ts";
 
 const KNOWN_USER: ReadonlySet<string> = new Set(["name", "password", "roles"]);
 const KNOWN_ROLE: ReadonlySet<string> = new Set(["name", "permissions"]);
 const KNOWN_PERMISSION: ReadonlySet<string> = new Set(["access", "target"]);
+const KNOWN_SUBJECT: ReadonlySet<string> = new Set(["user", "prefix"]);
+const KNOWN_LIMITS: ReadonlySet<string> = new Set(LIMIT_NAMES);
 
 /** Sends one change. Rejects with UNSUPPORTED while the cluster has an earlier feature level. */
 export function changeAccounts(context: SenderContext, change: AccountChange, call: CommandCall): Promise<void> {
   const send = (timeoutMs: number): Promise<void> =>
-    context.command({ ...call, timeoutMs, explain: (error) => namingAccount(error, change) }, (batch) =>
+    context.command({ ...call, timeoutMs, isOfAccounts: true, explain: (error) => namingAccount(error, change) }, (batch) =>
       batch.changeAccounts(change),
     );
   return context.calls.featureLevel < ACCOUNTS_LEVEL ? context.atLevel(ACCOUNTS_LEVEL, call, send) : send(call.timeoutMs);
@@ -126,6 +135,18 @@ export class AuthCalls implements Auth {
     });
   }
 
+  setLimits(of: LimitsOf, limits: UsageLimits, options?: CallOptions): Promise<void> {
+    return this.#change(options, () => limitsChange(of, limits));
+  }
+
+  async limits(options?: CallOptions): Promise<readonly LimitStatus[]> {
+    // This read is linearizable, so the member then knows all limits that were set before.
+    await this.#list("none", options);
+    const { signal, timeoutMs } = this.#call(options);
+    const { call, reply } = this.#context.calls.inspect(timeoutMs, "all");
+    return limitStatusesOf((await this.#context.cancellable(signal, call, reply)).inspection.limits);
+  }
+
   /** `make` checks the arguments. Changes that need no hash leave in the order of their calls. */
   async #change(options: CallOptions | undefined, make: () => AccountChange | Promise<AccountChange>): Promise<void> {
     const call = this.#call(options);
@@ -152,6 +173,20 @@ export class AuthCalls implements Auth {
 export function checkAccountName(name: unknown, argument: string): string {
   if (isAccountName(name)) return name;
   throw invalidArgument(argument, `a name is a text of 1 to ${NAME_LENGTH_MAX} characters, not ${describeValue(name)}`);
+}
+
+/** Returns the change that sets limits, or throws INVALID_ARGUMENT. */
+export function limitsChange(of: LimitsOf, limits: UsageLimits): AccountChange {
+  checkOptions(of ?? null, KNOWN_SUBJECT, "of");
+  checkOptions(limits ?? null, KNOWN_LIMITS, "limits");
+  for (const name of LIMIT_NAMES) checkNumber(limits[name], name, { min: name === "operationsPerSecondMax" ? 1 : 0 });
+  const values = Object.fromEntries(LIMIT_NAMES.map((name) => [name, limits[name]]));
+  if ("user" in of === "prefix" in of) throw invalidArgument("of", "it must have either a user or a prefix");
+  if ("user" in of) return { kind: "setLimits", of: { user: checkAccountName(of.user, "user") }, values };
+  const { start } = toInterval(of);
+  if (start.length > LIMITED_PREFIX_BYTES_MAX)
+    throw invalidArgument("prefix", `it has at most ${LIMITED_PREFIX_BYTES_MAX} bytes`);
+  return { kind: "setLimits", of: { prefix: mapKey(start) }, values };
 }
 
 function userAndRole(user: string, role: string): { readonly user: string; readonly role: string } {
@@ -188,12 +223,11 @@ function grantOf(permission: Permission): Grant {
 
 function permissionOf([access, key, end]: Grant): Permission {
   const start = bytesOfMapKey(key);
-  if (end === "") return { access, target: shown(start) };
-  if (end === "\0") return { access, target: key === "\0" ? { all: true } : { start: shown(start) } };
+  if (end === "") return { access, target: shownKey(start) };
+  if (end === "\0") return { access, target: key === "\0" ? { all: true } : { start: shownKey(start) } };
   const isPrefix = equalBytes(prefixEnd(start) ?? start, bytesOfMapKey(end));
-  return { access, target: isPrefix ? { prefix: shown(start) } : { start: shown(start), end: shown(bytesOfMapKey(end)) } };
-}
-
-function shown(key: Uint8Array): Key {
-  return isUtf8(key) ? Buffer.from(key).toString() : key;
+  return {
+    access,
+    target: isPrefix ? { prefix: shownKey(start) } : { start: shownKey(start), end: shownKey(bytesOfMapKey(end)) },
+  };
 }

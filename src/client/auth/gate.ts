@@ -13,12 +13,15 @@
 import { Accounts } from "../../core/kv/accounts/accounts.ts";
 import { parseAsciiJson } from "../../core/kv/accounts/ascii-json.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
-import { isJudged, judge, type Need } from "../../core/kv/accounts/judge.ts";
+import { isJudged, judge, NEEDS_ADMIN, type Need } from "../../core/kv/accounts/judge.ts";
 import { assertInvariant, EngineError } from "../../errors.ts";
-import type { AccountsDoubt, AccountsNews, CallId } from "../../node/context/boundary.ts";
+import type { AccountsDoubt, AccountsNews, CallId, ToNode } from "../../node/context/boundary.ts";
 import { denialError } from "../calls/account-errors.ts";
 import type { EngineContext } from "../calls/call-context.ts";
 import { copyOf } from "../calls/calls.ts";
+import { RESERVE } from "../calls/reserves.ts";
+import type { LimitMeters } from "./limit-meters.ts";
+import { Throttle } from "./throttle.ts";
 
 /** No member serves a right that was revoked longer ago than this. */
 export const STALE_MS_MAX = 10_000;
@@ -45,6 +48,7 @@ export type LoginListener = (caller: Caller, digest: string, ageMs: number) => v
 export class Gate {
   /** The copy. Only the gate may change it. A snapshot replaces the object. */
   accounts: Accounts = new Accounts();
+  readonly throttle: Throttle;
   readonly #context: EngineContext;
   readonly #holds = new Set<Hold>();
   readonly #loginListeners = new Set<LoginListener>();
@@ -60,7 +64,9 @@ export class Gate {
   #isRefreshing = false;
   #hasAlwaysJudged = false;
 
-  constructor(context: EngineContext) {
+  /** `meters` are those of the thread that has opened the node, if this is another one. */
+  constructor(context: EngineContext, meters?: LimitMeters) {
+    this.throttle = new Throttle(this, context.clock, meters);
     this.#context = context;
   }
 
@@ -70,7 +76,7 @@ export class Gate {
     const { calls } = this.#context;
     const call = calls.newId();
     const ask = async (): Promise<unknown> =>
-      calls.askAs(call, CATCH_UP_MS, () => ({ kind: "followAccounts", call }), false).reply;
+      calls.askAs(call, CATCH_UP_MS, () => ({ kind: "followAccounts", call }), false, RESERVE.gate).reply;
     const opened = ask().then(
       () => {},
       (error: unknown) => {
@@ -91,6 +97,16 @@ export class Gate {
   /** True until a node that has just been opened knows whether auth is on (AccountsDoubt). */
   get isInDoubt(): boolean {
     return this.#doubt !== "none";
+  }
+
+  /** Tells whether the caller may do everything, as far as the copy knows. */
+  isAdmin(caller: Caller): boolean {
+    return judge(this.accounts, caller, NEEDS_ADMIN) === undefined;
+  }
+
+  /** Fetches the copy without waiting for it. Writes need no copy to be judged, but their limits are in it. */
+  openSoon(): void {
+    if (this.#following === undefined) this.open().catch(() => {}); // The write tells the same error.
   }
 
   /** Tells whether a call may go on at once. If not, admit() has the last word. */
@@ -168,7 +184,8 @@ export class Gate {
     const { calls, clock } = this.#context;
     if (this.#doubt === undefined) await this.open();
     const [at, wallAt] = [clock.now(), clock.wallNow()];
-    const { reply } = calls.members(timeoutMs);
+    const question = (call: CallId): ToNode => ({ kind: "members", call, timeoutMs });
+    const { reply } = calls.askAs<"members">(calls.newId(), timeoutMs, question, false, RESERVE.gate);
     calls.flush();
     const { members } = await reply;
     calls.featureLevel = Math.max(calls.featureLevel, members.featureLevel);
@@ -210,7 +227,7 @@ export class Gate {
   async announce(caller: Caller, digest: string): Promise<number> {
     const { calls } = this.#context;
     return await new Promise((resolve, reject) => {
-      calls.writes(CATCH_UP_MS).changeAccounts({ kind: "logIn", digest });
+      calls.writes(CATCH_UP_MS, false, this.isAdmin(caller)).changeAccounts({ kind: "logIn", digest });
       calls.wrote({ take: ({ index }) => resolve(index), reject }, caller);
     });
   }
@@ -252,6 +269,7 @@ export class Gate {
   settle(): void {
     if (!this.#hasChanged) return;
     this.#hasChanged = false;
+    this.throttle.follow();
     this.#endHolds(({ caller, needs }) => this.refusal(caller, needs));
   }
 

@@ -2,8 +2,8 @@
  * Sends calls to the node as those of one caller. Writes carry the caller through the log. Every other
  * call is judged before it leaves, and a read once more when its answer is there.
  */
-import type { Caller } from "../../core/kv/accounts/caller.ts";
-import type { Need } from "../../core/kv/accounts/judge.ts";
+import { accountOf, type Caller } from "../../core/kv/accounts/caller.ts";
+import { NEEDS_ADMIN, type Need } from "../../core/kv/accounts/judge.ts";
 import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
@@ -19,6 +19,8 @@ import type { WatchRights } from "../watches/judged-watch.ts";
 import { auditDenial, AuditedCall } from "./audited-calls.ts";
 import { mustCatchUpFor, needsOfAnswer, needsOfCall } from "./call-needs.ts";
 import type { Gate } from "./gate.ts";
+import { limitError } from "../calls/limit-errors.ts";
+import { takeCommands, throttled } from "./throttled-calls.ts";
 
 /** Returns the context in which an engine's calls are the caller's. */
 export function userContext(own: EngineContext, gate: Gate, caller: Caller): EngineContext<UserCalls> {
@@ -48,6 +50,8 @@ export class UserCalls extends CallSender implements WatchRights {
   #lastOrdered: Promise<unknown> | undefined;
   readonly #ends = new Set<(error: EngineError) => void>();
   #isClosed = false;
+  /** The batch into which the caller packs its command. */
+  #batch: CommandBatch | undefined;
 
   constructor({ calls, clock, audit }: EngineContext, gate: Gate, caller: Caller) {
     super();
@@ -66,13 +70,21 @@ export class UserCalls extends CallSender implements WatchRights {
     this.#calls.featureLevel = level;
   }
 
-  writes(timeoutMs: number, isUrgent?: boolean): CommandBatch {
+  writes(timeoutMs: number, isUrgent?: boolean, isOfAccounts = false): CommandBatch {
     this.#checkOpen();
-    return this.#calls.writes(timeoutMs, isUrgent);
+    this.#gate.openSoon();
+    return (this.#batch = this.#calls.writes(timeoutMs, isUrgent, isOfAccounts && this.#gate.isAdmin(this.caller)));
   }
 
   wrote(waiter: WriteWaiter): void {
-    this.#calls.wrote(waiter, this.caller);
+    const { throttle } = this.#gate;
+    const batch = this.#batch!;
+    this.#batch = undefined;
+    const excess = throttle.isActive ? takeCommands(throttle, this.caller, batch.lastCommand())[0] : undefined;
+    if (excess === undefined) return this.#calls.wrote(waiter, this.caller);
+    batch.removeLast();
+    // No waiter expects its answer before wrote() has returned.
+    queueMicrotask(() => waiter.reject(limitError(excess)));
   }
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
@@ -87,9 +99,15 @@ export class UserCalls extends CallSender implements WatchRights {
       },
       reject: (error) => waiter.reject(error),
     };
-    if (this.allows(needs)) return this.#calls.read(where, options, judged);
+    const send = (): void => {
+      const { throttle } = this.#gate;
+      const excess = throttle.isActive ? throttle.take(this.caller, needs) : undefined;
+      if (excess !== undefined) throw limitError(excess);
+      this.#calls.read(where, options, judged);
+    };
+    if (this.allows(needs)) return send();
     this.#admitWithin(options.timeoutMs, needs, false)
-      .then(() => this.#calls.read(where, options, judged))
+      .then(send)
       .catch((error: unknown) => waiter.reject(this.#noted("Range", needs, asEngineError(error))));
   }
 
@@ -109,10 +127,9 @@ export class UserCalls extends CallSender implements WatchRights {
     return { call, reply };
   }
 
-  #ask<K extends FromNode["kind"]>({ call, asked, needs, timeoutMs, isWrite }: Question): Asked<K> {
-    const message = asked.kind === "write" ? { ...asked, record: withCaller(asked.record, asked.commands, this.caller) } : asked;
+  #ask<K extends FromNode["kind"]>({ call, asked: message, needs, timeoutMs, isWrite }: Question): Asked<K> {
     const send = (): Asked<K>["reply"] => {
-      const { reply } = this.#calls.askAs<K>(call, timeoutMs, () => message, isWrite);
+      const { reply } = this.#calls.askAs<K>(call, timeoutMs, () => this.#sendable(message, needs), isWrite);
       return isWrite ? reply : reply.then((answer) => this.#judged(message, needs, answer));
     };
     const mustCatchUp = mustCatchUpFor(message);
@@ -137,6 +154,21 @@ export class UserCalls extends CallSender implements WatchRights {
       if (isOrdered) this.#lastOrdered = Promise.all([before, sent]);
     });
     return { call, reply };
+  }
+
+  /** Returns the call as it goes to the node. Throws OVERLOADED if a limit refuses it. */
+  #sendable(asked: ToNode, needs: readonly Need[]): ToNode {
+    const { caller } = this;
+    const gate = this.#gate;
+    const call = gate.throttle.isActive ? throttled(gate.throttle, caller, asked, needs) : asked;
+    if (call.kind === "inspect" && !gate.allows(caller, NEEDS_ADMIN)) {
+      // Limits name users and prefixes. So only an administrator sees those of others.
+      const user = accountOf(caller);
+      return { ...call, limitsOf: user === undefined ? undefined : { user } };
+    }
+    if (call.kind !== "write") return call;
+    const isOfAccounts = call.isOfAccounts === true && gate.isAdmin(caller);
+    return { ...call, record: withCaller(call.record, call.commands, caller), isOfAccounts };
   }
 
   #judged<T extends FromNode>(message: ToNode, needs: readonly Need[], answer: T): T {
@@ -184,8 +216,13 @@ export class UserCalls extends CallSender implements WatchRights {
     this.#checkOpen();
   }
 
-  hold(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void {
+  holdWatch(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void {
+    return this.hold(needs, onEnd, this.#gate.throttle.countWatch(this.caller, needs));
+  }
+
+  hold(needs: readonly Need[], onEnd: (error: EngineError) => void, onReleased?: () => void): () => void {
     const release = (): void => {
+      onReleased?.();
       this.#ends.delete(end);
       releaseAtGate();
     };

@@ -2,7 +2,7 @@
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { refusalOfDenial, type Denial } from "../../core/kv/accounts/judge.ts";
-import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../../core/kv/limits.ts";
+import { ACCOUNTS_BYTES_MAX, LIMITED_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../../core/kv/limits.ts";
 import type { RefusalCode } from "../../core/kv/refusals.ts";
 import { EngineError } from "../../errors.ts";
 
@@ -27,7 +27,8 @@ export type AccountRefusal =
   | `${"read" | "write" | "admin"}Denied`
   | `${"user" | "role" | "permission"}NotFound`
   | `${"user" | "role"}Exists`
-  | "accountsFull";
+  | "accountsFull"
+  | "limitsFull";
 
 const ERRORS: Readonly<Record<AccountRefusal, (name?: string) => EngineError>> = {
   noUser: () => unauthenticated(AUTH_REASONS.noUser),
@@ -47,6 +48,7 @@ const ERRORS: Readonly<Record<AccountRefusal, (name?: string) => EngineError>> =
   rootRoleMissing: () => refused(AUTH_REASONS.rootRoleMissing),
   rootNeeded: () => refused(AUTH_REASONS.rootNeeded),
   accountsFull: () => refused(ACCOUNTS_FULL),
+  limitsFull: () => refused(`at most ${LIMITED_MAX} users and prefixes can have limits`),
 };
 
 export function isAccountRefusal(code: RefusalCode): code is AccountRefusal {
@@ -67,7 +69,8 @@ export function denialError(denial: Denial): EngineError {
 export function namingAccount(error: EngineError, change: AccountChange): EngineError {
   const exists = EngineError.is(error, "ALREADY_EXISTS");
   if (!exists && !EngineError.is(error, "NOT_FOUND")) return error;
-  const user = "user" in change ? change.user : "";
+  const subject = change.kind === "setLimits" ? change.of : change;
+  const user = "user" in subject ? subject.user : "";
   const role = "role" in change ? change.role : "roles" in change ? change.roles.join('" or "') : "";
   const { what } = error.details;
   if (what === "user") return accountError(exists ? "userExists" : "userNotFound", user);

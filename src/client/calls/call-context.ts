@@ -37,6 +37,8 @@ export interface CommandCall {
   readonly timeoutMs: number;
   /** The command must not wait for others. */
   readonly isUrgent?: boolean;
+  /** The command changes accounts. For an administrator it has reserved capacity. */
+  readonly isOfAccounts?: boolean;
   /** Adds what the caller knows to the error of the members. */
   readonly explain?: (error: EngineError) => EngineError;
 }
@@ -107,10 +109,10 @@ export class EngineContext<Sender extends CallSender = Calls> {
     add: (batch: CommandBatch) => void,
     read: (result: ResultReader) => T = () => undefined as T,
   ): Promise<T> {
-    const { signal, timeoutMs, isUrgent, explain } = call;
+    const { signal, timeoutMs, isUrgent, isOfAccounts, explain } = call;
     return this.abortable<T>(signal, true, (resolve, reject) => {
       try {
-        add(this.calls.writes(timeoutMs, isUrgent));
+        add(this.calls.writes(timeoutMs, isUrgent, isOfAccounts));
       } catch (error) {
         throw packingError(error);
       }

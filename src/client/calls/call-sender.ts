@@ -48,7 +48,7 @@ export abstract class CallSender {
    * Returns the batch of the tick. The caller packs one command into it and then calls wrote().
    * Throws the error with which the caller's promise must reject.
    */
-  abstract writes(timeoutMs: number, isUrgent?: boolean): CommandBatch;
+  abstract writes(timeoutMs: number, isUrgent?: boolean, isOfAccounts?: boolean): CommandBatch;
   /** Says that the command is in the batch that writes() has returned. */
   abstract wrote(waiter: WriteWaiter): void;
   /** Reads one key, together with the other reads of this tick. */
@@ -127,8 +127,8 @@ export abstract class CallSender {
     return this.ask(timeoutMs, (call) => ({ kind: "changeMember", call, change, timeoutMs }), true);
   }
 
-  inspect(timeoutMs: number): Asked<"inspect"> {
-    return this.ask(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs }));
+  inspect(timeoutMs: number, limitsOf?: "all"): Asked<"inspect"> {
+    return this.ask(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs, limitsOf }));
   }
 
   /** `revision` 0 means the newest revision that this node has applied. */

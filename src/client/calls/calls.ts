@@ -14,6 +14,7 @@ import { EngineError, fromWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/boundary.ts";
 import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
+import { reserveOf, reserveOfWrite } from "./reserves.ts";
 
 interface Call {
   readonly isWrite: boolean;
@@ -40,6 +41,7 @@ interface OpenWrites {
   readonly batch: CommandBatch;
   readonly waiters: WriteWaiter[];
   readonly timeoutMs: number;
+  readonly isOfAccounts: boolean;
 }
 
 interface OpenReads {
@@ -114,12 +116,13 @@ export class Calls extends CallSender {
     this.#batchBytesMax = bytes;
   }
 
-  writes(timeoutMs: number, isUrgent = false): CommandBatch {
-    this.#admit();
+  writes(timeoutMs: number, isUrgent = false, isOfAccounts = false): CommandBatch {
+    this.#admit(reserveOfWrite(isUrgent, isOfAccounts));
     let writes = isUrgent ? this.#urgentWrites : this.#writes;
     if (
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
+      writes.isOfAccounts !== isOfAccounts ||
       writes.batch.bytes > this.#batchBytesMax ||
       writes.waiters.length >= this.#batchCallsMax
     ) {
@@ -128,6 +131,7 @@ export class Calls extends CallSender {
         batch: new CommandBatch(this.#capacityBytes, this.#options.requestBytesMax, this.featureLevel),
         waiters: [],
         timeoutMs,
+        isOfAccounts,
       };
       if (isUrgent) this.#urgentWrites = writes;
       else this.#writes = writes;
@@ -175,14 +179,16 @@ export class Calls extends CallSender {
     return this.askAs(this.#nextCall++, timeoutMs, question, isWrite);
   }
 
-  /** Does the same as ask(), with an id that newId() has given. */
+  /** Does the same as ask(), with an id that newId() has given. `reserve` replaces that of the call's kind. */
   askAs<K extends FromNode["kind"]>(
     call: CallId,
     timeoutMs: number,
     question: (call: CallId) => ToNode,
     isWrite: boolean,
+    reserve?: number,
   ): Asked<K> {
-    this.#admit();
+    const asked = question(call);
+    this.#admit(reserve ?? reserveOf(asked));
     const reply = new Promise<FromNode & { readonly kind: K }>((resolve) => {
       this.#pending++;
       this.#addBatch(call, timeoutMs, 1, {
@@ -191,7 +197,7 @@ export class Calls extends CallSender {
         succeed: (message) => resolve(message as FromNode & { readonly kind: K }),
       });
     });
-    this.#post(question(call));
+    this.#post(asked);
     return { call, reply };
   }
 
@@ -312,10 +318,10 @@ export class Calls extends CallSender {
     this.#options.post(messages);
   }
 
-  #admit(): void {
+  #admit(reserve = 0): void {
     if (this.#refusal !== undefined) throw copyOf(this.#refusal);
     const { pendingCallsMax } = this.#options;
-    if (this.#pending >= pendingCallsMax) {
+    if (this.#pending >= pendingCallsMax + reserve) {
       throw new EngineError("OVERLOADED", `${pendingCallsMax} calls are waiting for answers already`, {
         limit: "pendingCallsMax",
         max: pendingCallsMax,
@@ -353,7 +359,7 @@ export class Calls extends CallSender {
     if (writes !== undefined) this.#sendWrites(writes, false);
   }
 
-  #sendWrites({ batch, waiters, timeoutMs }: OpenWrites, isUrgent: boolean): void {
+  #sendWrites({ batch, waiters, timeoutMs, isOfAccounts }: OpenWrites, isUrgent: boolean): void {
     if (waiters.length === 0) return;
     const call = this.#nextCall++;
     this.#addBatch(call, timeoutMs, waiters.length, {
@@ -384,7 +390,7 @@ export class Calls extends CallSender {
     });
     const record = batch.finish();
     this.#capacityBytes = Math.min(record.length + (record.length >>> 3), BATCH_BYTES_MAX + (BATCH_BYTES_MAX >>> 3));
-    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent });
+    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent, isOfAccounts });
   }
 
   #closeReads(): void {

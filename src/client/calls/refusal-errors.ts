@@ -3,6 +3,7 @@ import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
 import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";
 import { sessionError } from "./session-errors.ts";
 import { accountError, isAccountRefusal } from "./account-errors.ts";
+import { limitError } from "./limit-errors.ts";
 
 /** Returns the caller's error for an error that packing a command has thrown. */
 export function packingError(error: unknown): unknown {
@@ -99,6 +100,10 @@ export function refusalError(refusal: Refusal): EngineError {
       return noSpace("keys", refusal.used ?? max, max);
     case "diskFull":
       return noSpace("disk", refusal.used ?? max, max);
+    case "keysLimit":
+    case "bytesLimit":
+    case "operationsLimit":
+      return limitError({ code, max, used: refusal.used ?? max, of: refusal.of });
     case "compacted":
       return compacted(max);
     case "future":

@@ -8,6 +8,7 @@ import type { Bytes, CallOptions } from "../kv.ts";
 import type { HashResult, Maintenance, Status } from "../cluster.ts";
 import type { EngineStatus } from "./state-and-members.ts";
 import { LocalBackup } from "../data/backup.ts";
+import { limitStatusesOf } from "../calls/limit-errors.ts";
 
 const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
 const NO_SPACE_ALARM = "NOSPACE";
@@ -27,10 +28,15 @@ export class LocalMaintenance implements Maintenance {
     this.#status = status;
   }
 
-  async status(options: CallOptions = {}): Promise<Status> {
+  status(options: CallOptions = {}): Promise<Status> {
+    return this.readStatus(options, "all");
+  }
+
+  /** Without `limitsOf`, the status has no limits. A thousand of them are too costly for etcd's Status. */
+  async readStatus(options: CallOptions, limitsOf?: "all"): Promise<Status> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;
-    const asked = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal));
+    const asked = this.#context.calls.inspect(this.#context.timeout(options.timeoutMs, signal), limitsOf);
     const { inspection } = await this.#context.cancellable(signal, asked.call, asked.reply);
     const { clusterId, memberId, role, leader, durable, linkProblems } = this.#status.node;
     const { term, commitIndex, revision, compactRevision, keys, dataBytes, dataBytesMax, diskBytes, appliedIndex, isFull } =
@@ -56,6 +62,7 @@ export class LocalMaintenance implements Maintenance {
       warnings: warningsOf(this.#status.node, inspection),
       featureLevels: inspection.featureLevels,
       certificates: inspection.certificates,
+      limits: limitStatusesOf(inspection.limits),
     };
   }
 

@@ -46,7 +46,8 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   // messages, renews its certificates and warns of its port.
   const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.context.settings;
   const { audit } = internals.context;
-  return { port: internals.attach(), settings: { ...settings, audit: audit && linkAuditLog(audit) } };
+  const meterMemory = internals.gate.throttle.meters.memory;
+  return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && linkAuditLog(audit) } };
 }
 
 /** Returns the ports of a handle, for the list of what is transferred. */

@@ -61,6 +61,8 @@ import { auditedWaiter } from "../auth/audited-calls.ts";
 import { Gate } from "../auth/gate.ts";
 import { HeldLeases } from "../leases/held-leases.ts";
 import { createUserClient } from "./user-client.ts";
+import { ATTACHMENT_IDS } from "../../node/context/call-ids.ts";
+import { LimitMeters } from "../auth/limit-meters.ts";
 
 /** Waits until the node is open. Rejects as Engine.open does. */
 export function openLocalEngine(
@@ -131,7 +133,8 @@ export class LocalEngine extends NodeClient implements Engine {
     this.#heldLeases = new HeldLeases(context);
     this.#leases = new LocalLeases(context, random, this.#heldLeases);
     this.auth = new AuthCalls(context);
-    this.#gate = new Gate(context);
+    const thread = Math.floor((opened.firstCall ?? 0) / ATTACHMENT_IDS);
+    this.#gate = new Gate(context, settings.meterMemory && new LimitMeters(settings.meterMemory, thread));
     this.#scope = addRecipes(this, { clock, random, timeoutMs: settings.timeoutMs, closeTimeoutMs: settings.closeTimeoutMs });
     this.#end = new EngineEnd({
       port,
@@ -183,6 +186,14 @@ export class LocalEngine extends NodeClient implements Engine {
       case "watched":
         this.#watches.onWatched(message);
         return;
+      case "inspect": {
+        const { inspection } = message;
+        this.#context.calls.receive({
+          ...message,
+          inspection: { ...inspection, limits: this.#gate.throttle.withUse(inspection.limits) },
+        });
+        return;
+      }
       case "lost":
         this.#heldLeases.onLost(message.call);
         return;

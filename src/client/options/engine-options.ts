@@ -238,6 +238,8 @@ export interface EngineSettings {
   /** Who is let in at the port for members. Only the thread that opened the node has it. */
   readonly peerAdmission?: PeerAdmission | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
+  /** For an attached thread: the memory in which the member counts for limits (auth/limit-meters.ts). */
+  readonly meterMemory?: SharedArrayBuffer | undefined;
 }
 
 const KNOWN: ReadonlySet<string> = new Set([

@@ -102,6 +102,7 @@ export class FeedMember {
     }
     this.#isOpen = true;
     if (this.#rights !== undefined) this.#judge(this.#rights);
+    if (!this.#isOpen) return;
     const { fromRevision, initial } = this.#order;
     // In the past, readers that take one message after another would only lose each other's pace.
     const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
@@ -126,7 +127,11 @@ export class FeedMember {
       reader.onEnd(asEngineError(error));
     };
     if (rights.allows(needs)) {
-      this.#releaseRights = rights.hold(needs, deny);
+      try {
+        this.#releaseRights = rights.holdWatch(needs, deny);
+      } catch (error) {
+        deny(error);
+      }
       return;
     }
     const waiting = new WaitingReader(reader);
@@ -136,7 +141,7 @@ export class FeedMember {
       if (!isWanted) return;
       // The accounts may have changed since the watch was admitted.
       if (!rights.allows(needs)) return void rights.admit(needs).then(onAdmitted).catch(deny);
-      this.#releaseRights = rights.hold(needs, deny);
+      this.#releaseRights = rights.holdWatch(needs, deny);
       this.reader = reader;
       waiting.replay(reader);
       this.wake();

@@ -7,7 +7,8 @@ import type { WatchReader } from "./feed-member.ts";
 export interface WatchRights {
   allows(needs: readonly Need[]): boolean;
   admit(needs: readonly Need[]): Promise<void>;
-  hold(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void;
+  /** Holds the rights, and counts the watch. Throws OVERLOADED if its user or a prefix may have no more. */
+  holdWatch(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void;
 }
 
 /**

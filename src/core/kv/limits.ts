@@ -157,3 +157,6 @@ export const ROLE_GRANTS_MAX = 4_096;
  * ranges each take about 7 MB.
  */
 export const ACCOUNTS_BYTES_MAX = 16_777_216;
+/** So many users and prefixes can have limits, and such a prefix has at most so many bytes. */
+export const LIMITED_MAX = 1_024;
+export const LIMITED_PREFIX_BYTES_MAX = 256;

@@ -68,6 +68,10 @@ export const REFUSALS = [
   "rootRoleMissing",
   "rootNeeded",
   "accountsFull",
+  "limitsFull",
+  "keysLimit",
+  "bytesLimit",
+  "operationsLimit",
 ] as const;
 
 export type RefusalCode = (typeof REFUSALS)[number];
@@ -85,6 +89,23 @@ export interface Refusal {
   readonly lease: string | undefined;
   /** For a refusal because of missing space: how much of `max` is in use. */
   readonly used?: number;
+  /** For a refusal because of a limit: whose limit it is. */
+  readonly of?: LimitSubject | undefined;
+}
+
+/** Who has a limit. A prefix has one character for each byte (mapKey). */
+export type LimitSubject = { readonly user: string } | { readonly prefix: string };
+
+/** Why a limit refuses a call. For "operationsLimit", `used` is the time to wait in milliseconds. */
+export interface LimitExcess {
+  readonly code: "keysLimit" | "bytesLimit" | "operationsLimit";
+  readonly used: number;
+  readonly max: number;
+  readonly of: LimitSubject;
+}
+
+export function isLimitRefusal(code: RefusalCode): code is LimitExcess["code"] {
+  return code === "keysLimit" || code === "bytesLimit" || code === "operationsLimit";
 }
 
 /**

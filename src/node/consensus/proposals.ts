@@ -101,6 +101,11 @@ interface Lane {
 
 const PENDING_BYTES_MAX = 256 << 20;
 /**
+ * Renewals of leases may exceed the bound on pending bytes by this much, and changes of accounts by
+ * twice as much. So other writes cannot end leases, and nobody can keep an administrator out.
+ */
+const RESERVED_BYTES = 4 << 20;
+/**
  * While a round is under way, the leader gathers writes for the next one, because a group of writes
  * costs about as much as a single one. It gathers for no longer than this. So members that are far
  * apart can have several rounds under way.
@@ -188,12 +193,14 @@ export class Proposals implements TurnPart, PendingCalls {
       readonly timeoutMs: number;
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
+      readonly isOfAccounts?: boolean | undefined;
     },
     now: number,
   ): void {
     const { pendingBytesMax = PENDING_BYTES_MAX } = this.#options;
+    const reservedBytes = call.isOfAccounts === true ? 2 * RESERVED_BYTES : call.isUrgent === true ? RESERVED_BYTES : 0;
     // What the node itself writes is short, and there are few such writes at a time.
-    if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > pendingBytesMax) {
+    if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > pendingBytesMax + reservedBytes) {
       this.#options.fail(
         call.call,
         new EngineError("OVERLOADED", `more than ${pendingBytesMax} bytes of writes are waiting`, {

@@ -18,6 +18,7 @@ import type { BackupDescription } from "../../storage/backup/format.ts";
 import type { CallTimes } from "../../core/time-histogram.ts";
 import type { TlsConfig } from "../../transport/peer-tls.ts";
 import type { PeerTraffic } from "../../transport/transport.ts";
+import type { AccountLimit } from "../../core/kv/accounts/account-limits.ts";
 
 export type Consistency = "linearizable" | "lease" | "eventual";
 
@@ -42,6 +43,8 @@ export type ToNode =
       readonly timeoutMs: number;
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
+      /** An administrator changes accounts. Such a batch keeps its place, but has reserved capacity. */
+      readonly isOfAccounts?: boolean | undefined;
     }
   | {
       readonly kind: "read";
@@ -201,8 +204,13 @@ export type ToNode =
   | { readonly kind: "accounts"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
   /** Asks who has written these revisions, as far as this node has applied them. */
   | { readonly kind: "authors"; readonly call: CallId; readonly revisions: readonly number[]; readonly timeoutMs: number }
-  /** Asks how this node stands. */
-  | { readonly kind: "inspect"; readonly call: CallId; readonly timeoutMs: number }
+  /** Asks how this node stands. Without `limitsOf`, the answer has no limits of users and prefixes. */
+  | {
+      readonly kind: "inspect";
+      readonly call: CallId;
+      readonly timeoutMs: number;
+      readonly limitsOf?: "all" | { readonly user: string } | undefined;
+    }
   /**
    * Asks for a hash over the key-value data at `revision`. 0 means the newest revision that this
    * node has applied.
@@ -328,6 +336,23 @@ export interface NodeInspection {
   readonly featureLevels: FeatureLevelState;
   /** The names of the learners that do not catch up. Only a leader knows them. */
   readonly laggingLearners: readonly string[];
+  /** The limits that the call has asked for. */
+  readonly limits: readonly LimitInspection[];
+}
+
+/** What a member has counted for a limit. Operations count from when it was set, or the member started. */
+export interface LimitUse {
+  readonly watches: number;
+  readonly operations: number;
+  readonly refusedOperations: number;
+}
+
+export interface LimitInspection extends AccountLimit {
+  /** Both are undefined if the limit bounds neither, or while they are counted. */
+  readonly keys: number | undefined;
+  readonly bytes: number | undefined;
+  /** The node does not know this. The caller's thread adds it. */
+  readonly use?: LimitUse;
 }
 
 /** How the feature level of the cluster stands, as one member knows it. */

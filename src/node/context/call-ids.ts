@@ -17,3 +17,6 @@ export const ATTACHMENT_IDS: number = 2 ** 44;
 export function ownerOf(id: CallId): number {
   return id < ATTACHMENT_IDS ? 0 : Math.floor(id / ATTACHMENT_IDS);
 }
+
+/** How many threads can use one node at a time, beside the one that opened it. */
+export const ATTACHMENTS_MAX = 64;

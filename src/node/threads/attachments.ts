@@ -8,11 +8,8 @@
  */
 import { isHeldCall } from "../context/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
-import { ATTACHMENT_IDS, ownerOf } from "../context/call-ids.ts";
+import { ATTACHMENT_IDS, ATTACHMENTS_MAX, ownerOf } from "../context/call-ids.ts";
 import { EngineError, toWire } from "../../errors.ts";
-
-/** How many threads can use one node at a time, beside the one that opened it. */
-export const ATTACHMENTS_MAX = 64;
 
 /** The way to one thread. */
 export interface AttachmentPort {

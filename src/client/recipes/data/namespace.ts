@@ -81,6 +81,8 @@ const NO_AUTH: Auth = {
   roles: refuse,
   grantPermission: refuse,
   revokePermission: refuse,
+  setLimits: refuse,
+  limits: refuse,
 };
 
 /** The interface Client describes the methods. */

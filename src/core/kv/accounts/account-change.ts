@@ -4,6 +4,8 @@ import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 import { isBound, isGrant, type Grant } from "./grants.ts";
+import type { LimitSubject } from "../refusals.ts";
+import { readLimitValues, readSubject, type LimitValues } from "./account-limits.ts";
 
 export type AccountChange =
   | { readonly kind: "enable" | "disable" }
@@ -16,6 +18,8 @@ export type AccountChange =
   | { readonly kind: "deleteRole"; readonly role: string }
   | { readonly kind: "grantPermission"; readonly role: string; readonly grant: Grant }
   | { readonly kind: "revokePermission"; readonly role: string; readonly key: string; readonly end: string }
+  /** Replaces all limits of a user or a prefix. */
+  | { readonly kind: "setLimits"; readonly of: LimitSubject; readonly values: LimitValues }
   /** Tells all members of a simple token of the command's caller. It changes no account. */
   | { readonly kind: "logIn"; readonly digest: string };
 
@@ -32,7 +36,7 @@ export function packAccountChange(change: AccountChange): Uint8Array {
 
 /** Returns undefined if the bytes are no change. Fields that the change does not have are dropped. */
 export function readAccountChange(bytes: Uint8Array): AccountChange | undefined {
-  const { kind, user, role, hash, roles, grant, grants, key, end, digest } = parsedFields(parseAsciiJson(bytes));
+  const { kind, user, role, hash, roles, grant, grants, key, end, digest, of, values } = parsedFields(parseAsciiJson(bytes));
   switch (kind) {
     case "enable":
     case "disable":
@@ -55,6 +59,10 @@ export function readAccountChange(bytes: Uint8Array): AccountChange | undefined 
       return isAccountName(role) && isGrant(grant) ? { kind, role, grant } : undefined;
     case "revokePermission":
       return isAccountName(role) && isBound(key) && isBound(end) ? { kind, role, key, end } : undefined;
+    case "setLimits": {
+      const [subject, checked] = [readSubject(of), readLimitValues(values)];
+      return subject && checked && { kind, of: subject, values: checked };
+    }
     case "logIn":
       return typeof digest === "string" && digest.length <= DIGEST_LENGTH_MAX ? { kind, digest } : undefined;
     default:

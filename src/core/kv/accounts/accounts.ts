@@ -10,6 +10,7 @@ import { isPasswordHash, type AccountChange } from "./account-change.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 import { compareGrants, isGrant, KeyCover, type Grant } from "./grants.ts";
+import { AccountLimits } from "./account-limits.ts";
 
 /** The name of the first administrator, and of the role that makes one. The role need not exist. */
 export const ROOT = "root";
@@ -44,6 +45,8 @@ export class Accounts {
   revision = 1;
   /** The revision at which auth was last disabled. Earlier tokens are bad. */
   tokensFrom = 1;
+  /** Only apply() and restore() may change them. */
+  readonly limits: AccountLimits = new AccountLimits();
   readonly #users = new Map<string, UserAccount>();
   readonly #roles = new Map<string, RoleAccount>();
   #bytes = 0;
@@ -90,6 +93,10 @@ export class Accounts {
 
   #change(change: AccountChange): RefusalCode | undefined {
     if (this.isEnabled && takesRootAway(change)) return "rootNeeded";
+    if (change.kind === "setLimits") {
+      const { of, values } = change;
+      return "user" in of && !this.#users.has(of.user) ? "userNotFound" : this.limits.set(of, values, this.revision + 1);
+    }
     if ("user" in change) return this.#changeUser(change);
     if ("role" in change) return this.#changeRole(change);
     this.isEnabled = false;
@@ -115,6 +122,7 @@ export class Accounts {
         return user.roles.includes(change.role) ? this.#revoke(user, change.role) : "roleNotGranted";
       default:
         this.#remove(this.#users, user);
+        this.limits.remove({ user: user.name });
         return undefined;
     }
   }
@@ -182,12 +190,14 @@ export class Accounts {
     const texts = [asciiJson({ revision: this.revision, isEnabled: this.isEnabled, tokensFrom: this.tokensFrom })];
     for (const { text } of this.#roles.values()) texts.push(text);
     for (const { text } of this.#users.values()) texts.push(text);
+    texts.push(...this.limits.copy());
     return texts;
   }
 
   /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
   restore(parsed: unknown): boolean {
-    const { user, hash, since, roles, role, grants, revision, isEnabled, tokensFrom } = parsedFields(parsed);
+    const { user, hash, since, roles, role, grants, revision, isEnabled, tokensFrom, of } = parsedFields(parsed);
+    if (of !== undefined) return this.limits.restore(parsed);
     if (isAccountName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
     if (isAccountName(user)) {
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;

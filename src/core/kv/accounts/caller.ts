@@ -58,6 +58,11 @@ export function isAccountName(name: unknown): name is string {
   return typeof name === "string" && name.length > 0 && name.length <= NAME_LENGTH_MAX;
 }
 
+/** Returns the name of the caller's account. The application and the users of outside issuers have none. */
+export function accountOf(caller: Caller | undefined): string | undefined {
+  return caller === undefined || caller.user === "" || caller.roles !== undefined ? undefined : caller.user;
+}
+
 function parseCaller(text: string): Caller {
   const parsed = parseAsciiJson(text);
   const [user, flags, revision, roles] = Array.isArray(parsed) ? (parsed as unknown[]) : [];

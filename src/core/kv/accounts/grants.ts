@@ -2,13 +2,16 @@
  * The permissions of one role, and the keys that they cover. Keys are kept as strings with one
  * character for each byte (mapKey), which take a fifth of the memory of byte arrays.
  */
-import { mapKey, type KeyInterval } from "../../bytes.ts";
+import { bytesOfMapKey, mapKey, type KeyInterval } from "../../bytes.ts";
 import { KEY_BYTES_MAX } from "../limits.ts";
 
 export type Access = "read" | "write" | "readwrite";
 
 /** A permission, in etcd's form. An empty `end` means one key, and "\0" means up to the last key. */
 export type Grant = readonly [access: Access, key: string, end: string];
+
+/** The keys from `start` to before `end`, as boundsOf() writes them. */
+export type Span = readonly [start: string, end: string];
 
 /** This sorts behind every key, because no byte is as high. */
 const BEHIND_ALL = "\u0100";
@@ -31,8 +34,24 @@ export function compareGrants([, key, end]: Grant, [, otherKey, otherEnd]: Grant
 }
 
 /** Returns the bounds of an interval as KeyCover compares them. No key is empty, so "\0" is the first. */
-export function boundsOf({ start, end }: KeyInterval): readonly [start: string, end: string] {
+export function boundsOf({ start, end }: KeyInterval): Span {
   return [start.length === 0 ? "\0" : mapKey(start), end === undefined ? BEHIND_ALL : mapKey(end)];
+}
+
+export function intervalOfSpan([start, end]: Span): KeyInterval {
+  return { start: bytesOfMapKey(start), end: end === BEHIND_ALL ? undefined : bytesOfMapKey(end) };
+}
+
+/** Returns the same keys as sorted spans, of which none is empty and none touches another. */
+export function joinSpans(spans: readonly Span[]): Span[] {
+  const joined: [string, string][] = [];
+  for (const [start, end] of spans.toSorted(([one], [other]) => (one === other ? 0 : one < other ? -1 : 1))) {
+    const last = joined.at(-1);
+    if (start >= end) continue;
+    if (last === undefined || start > last[1]) joined.push([start, end]);
+    else if (end > last[1]) last[1] = end;
+  }
+  return joined;
 }
 
 /** The keys that some grants allow to read, or to write. */
@@ -49,6 +68,20 @@ export class KeyCover {
       if (bounds.length === 0 || key > bounds.at(-1)!) bounds.push(key, end);
       else if (end > bounds.at(-1)!) bounds[bounds.length - 1] = end;
     }
+  }
+
+  /** The number of intervals. */
+  get size(): number {
+    return this.#bounds.length / 2;
+  }
+
+  spans(): Span[] {
+    return Array.from({ length: this.size }, (_, at) => [this.#bounds[2 * at]!, this.#bounds[2 * at + 1]!]);
+  }
+
+  /** Returns the span around all covered keys. There must be some. */
+  hull(): Span {
+    return [this.#bounds[0]!, this.#bounds.at(-1)!];
   }
 
   /** Tells whether the key is covered. It makes no string of the key, because most calls ask this. */

@@ -6,6 +6,7 @@ import * as command from "./command.ts";
 import { leaseIdAt, LEASE_ID_BYTES } from "./lease-commands.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
+import { puts } from "./no-space.ts";
 
 /** Returns the needs of a write. `isRead` says that the caller learns what was there. */
 export function needsOfWrite(where: Uint8Array | KeyInterval, isRead: boolean, lease?: string): readonly Need[] {
@@ -80,4 +81,24 @@ function addNeeds(op: TxnCommandOp, needs: Need[]): unknown {
       needs.push(...NEEDS_USER);
       return needsOfTxn(op.txn, needs);
   }
+}
+
+/** Tells whether the command counts for limits of operations. Deletions and renewals never do. */
+export function isOperation(reader: command.CommandReader): boolean {
+  const { op } = reader;
+  if (op !== command.OP_TXN)
+    return (
+      op === command.OP_PUT || op === command.OP_COMPARE_AND_SWAP || op === command.OP_INCREMENT || op === command.OP_LEASE_GRANT
+    );
+  const txn = readTxn(reader.value());
+  return typeof txn === "string" || !isDeletion(txn);
+}
+
+/** Tells whether a transaction could delete keys, and could put none. */
+export function isDeletion(txn: TxnCommand): boolean {
+  return deletes(txn) && !puts(txn);
+}
+
+function deletes({ success, failure }: TxnCommand): boolean {
+  return [success, failure].some((ops) => ops.some((op) => op.kind === "delete" || (op.kind === "txn" && deletes(op.txn))));
 }

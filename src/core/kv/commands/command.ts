@@ -72,7 +72,7 @@ export const FLAG_IGNORE_VALUE = 32;
 export const FLAG_IGNORE_LEASE = 64;
 
 export const COMMAND_HEADER_BYTES = 20;
-/** The length of the value of an OP_NO_SPACE. */
+/** The length of the numbers in the value of an OP_NO_SPACE. */
 export const NO_SPACE_BYTES = 24;
 /** The length of the amount of an increment. */
 export const AMOUNT_BYTES = 8;
@@ -140,9 +140,8 @@ function checkValueCommand(shape: Readonly<Shape>): RefusalCode | undefined {
   if (shape.length > COMMAND_BYTES_MAX) return "requestBytes";
   if (keyBytes > 0 || expectedBytes > 0) return "malformed";
   if (op === OP_TXN || op === OP_ACCOUNTS) return undefined;
-  return valueBytes === (op === OP_COMPACT || op === OP_FREE_HISTORY ? 8 : op === OP_NO_SPACE ? NO_SPACE_BYTES : 16)
-    ? undefined
-    : "malformed";
+  if (op === OP_NO_SPACE) return valueBytes >= NO_SPACE_BYTES ? undefined : "malformed";
+  return valueBytes === (op === OP_COMPACT || op === OP_FREE_HISTORY ? 8 : 16) ? undefined : "malformed";
 }
 
 function checkSessionCommand({ op, flags, keyBytes, valueBytes, expectedBytes }: Readonly<Shape>): RefusalCode | undefined {
@@ -249,6 +248,12 @@ export class CommandBatch {
   /** Says who has called for the last command. All other commands are the application's. */
   calledBy(caller: Caller): void {
     (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);
+  }
+
+  /** Removes the command that was just added. It must have no caller yet. */
+  removeLast(): void {
+    this.#end -= this.#shape.length;
+    this.#commands--;
   }
 
   put(key: Uint8Array, value: Uint8Array, options: PutCommandOptions = NO_OPTIONS): void {

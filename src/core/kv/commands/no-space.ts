@@ -6,7 +6,9 @@
  * applies that without any change to the data. The member that sent the batch answers its caller
  * from it. The other commands keep their positions in the batch.
  *
- *   value of OP_NO_SPACE:  f64 which of SHORTAGES, from 1 | f64 used | f64 max
+ * A member does the same with the commands of a remote client that exceed a limit of operations.
+ *
+ *   value of OP_NO_SPACE:  f64 which of CODES, from 1 | f64 used | f64 max | [whose limit, as JSON]
  */
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
 import {
@@ -18,10 +20,13 @@ import {
   OP_PUT,
   OP_TXN,
 } from "./command.ts";
-import type { RefusalCode } from "../refusals.ts";
+import type { LimitExcess, LimitSubject, RefusalCode } from "../refusals.ts";
 import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
+import { ByteWriter, bytesOfMapKey } from "../../bytes.ts";
+import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
+import { readSubject } from "../accounts/account-limits.ts";
 
 /** The resource that is used up: the quota on logical bytes, the number of keys, or the disk. */
 export type Shortage = "quota" | "keys" | "disk";
@@ -34,7 +39,7 @@ export interface SpaceRefusal {
 }
 
 const SHORTAGES: readonly Shortage[] = ["quota", "keys", "disk"];
-const CODES: readonly RefusalCode[] = ["quotaFull", "keysFull", "diskFull"];
+const CODES: readonly RefusalCode[] = ["quotaFull", "keysFull", "diskFull", "operationsLimit"];
 const STUB_BYTES: number = COMMAND_HEADER_BYTES + NO_SPACE_BYTES;
 
 /**
@@ -101,6 +106,26 @@ export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceR
   return out.slice(0, to + (callers?.length ?? 0));
 }
 
+/** Returns the same batch with a refusal in the place of each command that has one. It must have no callers. */
+export function withRefusals(record: Uint8Array, excesses: readonly (LimitExcess | undefined)[]): Uint8Array<ArrayBuffer> {
+  const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
+  const out = new ByteWriter(record.length);
+  out.raw(record.subarray(0, BATCH_PREFIX_BYTES));
+  let at = BATCH_PREFIX_BYTES;
+  for (const excess of excesses) {
+    const command = record.subarray(at, (at += lengthAt(view, at)));
+    if (excess === undefined) {
+      out.raw(command);
+      continue;
+    }
+    const of = bytesOfMapKey(asciiJson(excess.of));
+    for (const word of [STUB_BYTES + of.length, OP_NO_SPACE, 0, NO_SPACE_BYTES + of.length, 0]) out.u32(word);
+    for (const number of [CODES.indexOf(excess.code) + 1, excess.used, excess.max]) out.f64(number);
+    out.raw(of);
+  }
+  return out.written().slice();
+}
+
 /**
  * What an OP_NO_SPACE tells its caller. `used` and `max` are in bytes, or for "keysFull" in keys.
  */
@@ -108,13 +133,18 @@ export interface NoSpace {
   readonly code: RefusalCode;
   readonly used: number;
   readonly max: number;
+  readonly of?: LimitSubject | undefined;
 }
 
-/** Reads the value of an OP_NO_SPACE. Returns undefined if its code is unknown. */
+/** Reads the value of an OP_NO_SPACE. Returns undefined if it makes no sense. */
 export function readNoSpace(value: Uint8Array): NoSpace | undefined {
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
   const code = CODES[view.getFloat64(0, true) - 1];
-  return code === undefined ? undefined : { code, used: view.getFloat64(8, true), max: view.getFloat64(16, true) };
+  if (code === undefined) return undefined;
+  const refusal = { code, used: view.getFloat64(8, true), max: view.getFloat64(16, true) };
+  if (code !== "operationsLimit") return value.length === NO_SPACE_BYTES ? refusal : undefined;
+  const of = readSubject(parseAsciiJson(value.subarray(NO_SPACE_BYTES)));
+  return of && { ...refusal, of };
 }
 
 function writeStub(view: DataView, at: number, { of, used, max }: SpaceRefusal): void {
@@ -144,7 +174,7 @@ function grows(view: DataView, at: number): boolean {
 }
 
 /** Tells whether either branch could put a key. */
-function puts(txn: TxnCommand): boolean {
+export function puts(txn: TxnCommand): boolean {
   const couldPut = (op: TxnCommandOp): boolean =>
     op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && puts(op.txn));
   return txn.success.some(couldPut) || txn.failure.some(couldPut);

@@ -68,12 +68,15 @@ import { checkTxn } from "../commands/txn-check.ts";
 import { readTxn, TxnReader } from "../commands/txn-codec.ts";
 import { TxnReading } from "./txn-reading.ts";
 import { isReadOnly, oldestRead } from "../commands/txn-command.ts";
+import { TxnGrowth } from "./txn-growth.ts";
 import { TxnRun } from "./txn.ts";
 import { readAccountChange, type AccountChange } from "../accounts/account-change.ts";
 import type { Accounts } from "../accounts/accounts.ts";
-import { CallerReader, type Caller } from "../accounts/caller.ts";
+import { accountOf, CallerReader, type Caller } from "../accounts/caller.ts";
 import { refusalOfDenial } from "../accounts/judge.ts";
 import { CommandJudging } from "./command-judging.ts";
+import type { AccountLimit } from "../accounts/account-limits.ts";
+import type { Amount } from "../state/limit-tallies.ts";
 
 export type { Pin } from "../table/pins.ts";
 
@@ -294,6 +297,11 @@ export class KvMachine {
     return this.data.accounts;
   }
 
+  /** Returns what a limit of keys or bytes counts (state/limit-tallies.ts). */
+  amountOf(limit: AccountLimit): Readonly<Amount> | undefined {
+    return this.data.tallies.amountOf(limit);
+  }
+
   /** Returns the user who has written a revision, or "" (accounts/authors.ts). */
   authorOf(revision: number): string {
     return this.data.authors.of(revision);
@@ -352,6 +360,8 @@ export class KvMachine {
       } else if (this.#judging.isUnderWay) {
         budget = this.#judging.step(budget);
         if (!this.#judging.isUnderWay) this.#runJudged(this.#entry, this.#commandsDone - 1);
+      } else if (this.data.tallies.isCounting) {
+        budget = this.data.tallies.count(budget);
       } else if (this.#expiryDone) {
         finished = !this.#runCommand(this.#entry);
         budget -= 1 + (this.#keptNow >>> BYTES_A_RECORD_LOG2);
@@ -671,6 +681,7 @@ export class KvMachine {
     if (change === undefined) return this.#refuse("malformed", undefined);
     const refusal = this.data.accounts.apply(change);
     if (refusal !== undefined) return this.#refuse(refusal, undefined);
+    if (change.kind !== "logIn") this.data.tallies.follow();
     this.onAccountsChanged?.(change, this.#caller);
     if (this.#wantResults) this.#resultWriter.accountsChanged(this.#currentRevision, entry.index);
   }
@@ -700,6 +711,7 @@ export class KvMachine {
       this.#refuse(full, undefined);
       return;
     }
+    if (data.tallies.isActive && this.#exceedsLimit(key, commands.valueBytes)) return;
     let lease = this.#wantedLease(entry, command);
     if (lease === false) return;
     if ((keeps & FLAG_IGNORE_LEASE) !== 0) lease = this.table.lease(kept);
@@ -723,10 +735,19 @@ export class KvMachine {
     const value = counterBytes(sum);
     const full = data.refusal(key, value.length);
     if (full !== undefined) return this.#refuse(full, undefined);
+    if (data.tallies.isActive && this.#exceedsLimit(key, value.length)) return;
     const lease = before === 0 ? this.#wantedLease(entry, command) : table.lease(before);
     if (lease === false) return;
     data.put(key, value, ++this.#currentRevision, lease);
     if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);
+  }
+
+  /** Refuses a put and returns true if it would exceed a limit of its user or of a prefix. */
+  #exceedsLimit(key: Uint8Array, valueBytes: number): boolean {
+    const excess = this.data.excess(key, valueBytes, accountOf(this.#caller));
+    if (excess !== undefined && (this.#wantResults || this.#sessions.isUnderWay))
+      this.#resultWriter.refuseForSpace(this.#currentRevision, excess);
+    return excess !== undefined;
   }
 
   /**
@@ -769,7 +790,7 @@ export class KvMachine {
       answersEnd: resultWriter.bytesMax,
       isNewest: undefined,
     };
-    this.#txn = new TxnRun(ground, txn);
+    this.#txn = new TxnRun(ground, txn, data.tallies.isActive ? new TxnGrowth(data, accountOf(this.#caller)) : undefined);
   }
 
   #runTxn(run: TxnRun, budgetBefore: number): number {
@@ -782,9 +803,10 @@ export class KvMachine {
     if (run.refusal === undefined) {
       this.#resultWriter.endTxn(this.#currentRevision, run.succeeded, run.cut);
     } else {
-      const { code, lease, max } = run.refusal;
+      const { code, lease, max, excess } = run.refusal;
       this.#resultWriter.abandonTxn();
-      this.#resultWriter.refuse(OP_TXN, this.#currentRevision, code, lease, max);
+      if (excess !== undefined) this.#resultWriter.refuseForSpace(this.#currentRevision, excess);
+      else this.#resultWriter.refuse(OP_TXN, this.#currentRevision, code, lease, max);
     }
     return budget;
   }

@@ -11,7 +11,7 @@
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { LEASES_MAX, TXN_KEYS_MAX } from "../limits.ts";
-import type { RefusalCode } from "../refusals.ts";
+import type { LimitExcess, RefusalCode } from "../refusals.ts";
 import { dueAfter, LEASE_OF_PUT } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { leaseOfCommand } from "../table/lease-id.ts";
@@ -31,6 +31,7 @@ import {
   type TxnPut,
 } from "../commands/txn-command.ts";
 import { counterBytes, counterSum } from "./counter.ts";
+import type { TxnGrowth } from "./txn-growth.ts";
 import { TxnPlanning, type PlannedTxn } from "./txn-plan.ts";
 import { TxnWeight } from "./txn-weight.ts";
 import { ANSWER_MORE, ANSWER_SUCCEEDED, closeAnswer, openAnswer } from "../results/txn-result.ts";
@@ -75,6 +76,7 @@ export interface TxnRefusal {
    */
   readonly max: number | undefined;
   readonly lease: string | undefined;
+  readonly excess?: LimitExcess;
 }
 
 /**
@@ -98,7 +100,7 @@ interface LeaseTerms {
   readonly dueMs: number;
 }
 
-type TxnPhase = "plan" | "check" | "room" | "run" | "done";
+type TxnPhase = "plan" | "check" | "room" | "limits" | "run" | "done";
 
 const NO_FRAMES: OpenTxn[] = [];
 /** Copying this many bytes (2 ** 12) costs about as much as handling one record. */
@@ -142,7 +144,11 @@ export class TxnRun {
   /** The first range that names a revision which cannot be read. */
   #unreadable: { readonly code: "future" | "compacted"; readonly max: number } | undefined = undefined;
 
-  constructor(ground: TxnGround, txn: TxnCommand) {
+  readonly #growth: TxnGrowth | undefined;
+
+  /** `growth` is needed only while users or prefixes have limits of keys or bytes. */
+  constructor(ground: TxnGround, txn: TxnCommand, growth?: TxnGrowth) {
+    this.#growth = growth;
     this.#ground = ground;
     this.#planning = new TxnPlanning(ground.data.table, txn, { revision: ground.revision, isAlone: this.#holdsUpOthers });
     this.#answers = ground.answers;
@@ -186,7 +192,8 @@ export class TxnRun {
         budget = this.#weight.step(budget);
         continue;
       }
-      if (this.#deleting !== undefined) budget = this.#deleteKeys(this.#deleting, budget);
+      if (this.#phase === "limits") budget = this.#judgeGrowth(this.#growth!, budget);
+      else if (this.#deleting !== undefined) budget = this.#deleteKeys(this.#deleting, budget);
       else if (this.#reading !== undefined) budget = this.#readRange(this.#reading, budget);
       else {
         this.#operate();
@@ -265,17 +272,34 @@ export class TxnRun {
       case "check":
         if (this.#unreadable !== undefined) return this.#refuse(this.#unreadable.code, undefined, this.#unreadable.max);
         if (this.#weight !== undefined && this.#weight.keys + this.#planning.keys > TXN_KEYS_MAX) return this.#refuse("txnKeys");
-        if (data.lacksRoom(this.#keys, this.#bytes) === undefined) return this.#begin("run");
+        if (data.lacksRoom(this.#keys, this.#bytes) === undefined) return this.#onRoom();
         this.#keys = 0;
         this.#bytes = 0;
         return this.#begin("room");
       case "room": {
         const full = data.lacksRoom(this.#keys, this.#bytes);
-        return full === undefined ? this.#begin("run") : this.#refuse(full);
+        return full === undefined ? this.#onRoom() : this.#refuse(full);
       }
       default:
         this.#phase = "done";
     }
+  }
+
+  #onRoom(): void {
+    if (this.#growth === undefined) this.#begin("run");
+    else this.#phase = "limits";
+  }
+
+  #judgeGrowth(growth: TxnGrowth, budgetBefore: number): number {
+    const budget = growth.step(budgetBefore);
+    if (!growth.isDone) return 0;
+    const excess = growth.excess();
+    if (excess === undefined) this.#begin("run");
+    else {
+      this.refusal = { code: excess.code, max: excess.max, lease: undefined, excess };
+      this.#phase = "done";
+    }
+    return budget;
   }
 
   #refuse(code: RefusalCode, lease?: string, max?: number): void {
@@ -286,6 +310,7 @@ export class TxnRun {
   #check(op: TxnCommandOp): void {
     if (op.kind === "put") this.#checkPut(op);
     else if (op.kind === "range") this.#checkRange(op.request);
+    else if (op.kind === "delete") this.#growth?.delete(op.where);
   }
 
   #checkRange(request: RangeRequest): void {
@@ -303,6 +328,7 @@ export class TxnRun {
 
   #checkPut(op: TxnPut): void {
     const { data, clockMs } = this.#ground;
+    this.#growth?.put(op);
     this.#keys++;
     this.#bytes += RECORD_OVERHEAD_BYTES + op.key.length + op.value.length;
     if (op.ignoreValue || op.ignoreLease) {

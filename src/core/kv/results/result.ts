@@ -16,15 +16,16 @@
  *   compaction, bounds of history, the end of a session   nothing
  *   the beginning of a session   u32 id, high word | u32 id, low word
  *   refused          f64 max | u32 lease, high word | u32 lease, low word;
- *                    for missing space f64 max | f64 used
+ *                    for missing space f64 max | f64 used;
+ *                    for a limit the same, and then its user or prefix as JSON
  *
  * The revision is that of the data after the command. If the bytes of a batch could not be read to
  * their end, there are fewer results than commands, and the commands without a result were not
  * applied.
  */
 import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
-import { limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
-import { ByteWriter } from "../../bytes.ts";
+import { isLimitRefusal, limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
+import { ByteWriter, bytesOfMapKey } from "../../bytes.ts";
 import {
   OP_ACCOUNTS,
   OP_DELETE_KEY,
@@ -41,6 +42,8 @@ import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { decodeKv, writeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { TxnAnswerReader } from "./txn-result.ts";
+import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
+import { readSubject } from "../accounts/account-limits.ts";
 
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 
@@ -152,10 +155,11 @@ export class ResultWriter {
     this.#close(revision, 0);
   }
 
-  refuseForSpace(revision: number, { code, used, max }: NoSpace): void {
+  refuseForSpace(revision: number, { code, used, max, of }: NoSpace): void {
     this.#open(OP_NO_SPACE, REFUSALS.indexOf(code) + 1);
     this.#writer.f64(max);
     this.#writer.f64(used);
+    if (of !== undefined) this.#writer.raw(bytesOfMapKey(asciiJson(of)));
     this.#close(revision, 0);
   }
 
@@ -343,6 +347,11 @@ export class ResultReader {
     if (refusal !== undefined) {
       const bodyAt = at + RESULT_HEADER_BYTES;
       const max = view.getFloat64(bodyAt, true);
+      if (isLimitRefusal(refusal)) {
+        const of = readSubject(parseAsciiJson(this.#bytes.subarray(bodyAt + 16, this.#at)));
+        this.refusal = { code: refusal, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true), of };
+        return true;
+      }
       if (shortageOf(refusal) !== undefined) {
         this.refusal = { code: refusal, max, lease: undefined, used: view.getFloat64(bodyAt + 8, true) };
         return true;

@@ -82,6 +82,8 @@ export class SnapshotRestoring {
   #offset = 0;
   #crc = 0;
   #ended = false;
+  /** True while the tallies of limits have not seen the restored accounts. */
+  #hasNewAccounts = false;
   #revision = 0;
   #compactRevision = 0;
   #clockMs = 0;
@@ -141,6 +143,7 @@ export class SnapshotRestoring {
     if (this.#fault === undefined && !data!.leases.settle()) this.#fail("lease", this.#offset);
     if (this.#fault === undefined && !data!.sessions.isWhole) this.#fail("session", this.#offset);
     if (this.#fault !== undefined) return this.#fault;
+    this.#followAccounts();
     return new KvMachine({
       table: this.#table,
       state: {
@@ -245,6 +248,7 @@ export class SnapshotRestoring {
 
   #record(at: number): SnapshotFaultReason | undefined {
     if (this.#ended) return "trailing";
+    if (this.#hasNewAccounts && this.#bytes[at] !== TAG_ACCOUNT) this.#followAccounts();
     switch (this.#bytes[at]) {
       case TAG_LEASE:
         return this.#lease(at);
@@ -256,6 +260,7 @@ export class SnapshotRestoring {
         return restoreAnswer(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
       case TAG_ACCOUNT: {
         if (this.#bases > 0 || this.#events > 0) return "order";
+        this.#hasNewAccounts = true;
         const json = this.#bytes.subarray(at + ACCOUNT_HEADER_BYTES, at + this.#recordBytes(at));
         return restoreAccountRecord(this.#data!, json) ? undefined : "account";
       }
@@ -268,6 +273,15 @@ export class SnapshotRestoring {
       default:
         return this.#end(at);
     }
+  }
+
+  /** The accounts come before all keys. So the tallies of limits begin empty, and count each key as it comes. */
+  #followAccounts(): void {
+    if (!this.#hasNewAccounts) return;
+    this.#hasNewAccounts = false;
+    const { tallies } = this.#data!;
+    tallies.follow();
+    if (tallies.isCounting) tallies.count(Number.POSITIVE_INFINITY);
   }
 
   #lease(at: number): SnapshotFaultReason | undefined {

@@ -12,6 +12,8 @@ import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 import { Accounts } from "../accounts/accounts.ts";
 import { Authors } from "../accounts/authors.ts";
 import { LeaseWriters } from "../accounts/lease-writers.ts";
+import type { LimitExcess } from "../refusals.ts";
+import { excessOf, holdsFor, LimitTallies, type Amount } from "./limit-tallies.ts";
 
 const NOTHING = new Uint8Array(0);
 
@@ -24,6 +26,7 @@ export class RevisionedData {
   readonly authors: Authors = new Authors();
   readonly leaseWriters: LeaseWriters = new LeaseWriters(this.accounts);
   readonly ledger: HistoryLedger;
+  readonly tallies: LimitTallies;
   /** The logical bytes of the live keys (docs/formats.md). */
   #liveByteCount: number = 0;
   /** These objects are used again for each record. The table copies what it takes from them. */
@@ -34,6 +37,7 @@ export class RevisionedData {
 
   constructor(table: Table, limits: HistoryLimits, compactRevision: number) {
     this.table = table;
+    this.tallies = new LimitTallies(this.accounts, table);
     this.ledger = new HistoryLedger(limits, compactRevision);
     this.#putRecord = { key: NOTHING, value: NOTHING, revision: 0, lease: undefined };
     this.#deletedRecord = { key: NOTHING, revision: 0, cause: "request" };
@@ -68,9 +72,30 @@ export class RevisionedData {
     return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "dataBytesMax" : undefined;
   }
 
+  /** Returns what a put would add to the keys, and to the bytes of keys and values. */
+  growthOf(key: Uint8Array, valueBytes: number): Amount {
+    const before = this.live(key);
+    return before === 0
+      ? { keys: 1, bytes: key.length + valueBytes }
+      : { keys: 0, bytes: valueBytes - this.table.valueBytes(before) };
+  }
+
+  /** Returns the limit that a put would exceed, or undefined. `user` is undefined if no account writes. */
+  excess(key: Uint8Array, valueBytes: number, user: string | undefined): LimitExcess | undefined {
+    const tallies = this.tallies.of(key).filter((tally) => holdsFor(tally, user));
+    if (tallies.length === 0) return undefined;
+    const growth = this.growthOf(key, valueBytes);
+    // The order in the index differs between members, and all must remember the same answer.
+    const [first] = tallies
+      .filter((tally) => excessOf(tally, growth))
+      .toSorted((one, other) => one.limit.slot - other.limit.slot);
+    return first && excessOf(first, growth);
+  }
+
   /** Counts a record that was restored into the table. */
   restored(key: Uint8Array, value: Uint8Array): void {
     this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
+    if (this.tallies.isActive) this.tallies.note(key, 1, key.length + value.length);
   }
 
   /** Puts a key. Returns its live record from before, or 0 if there was none. */
@@ -94,6 +119,8 @@ export class RevisionedData {
       this.#liveByteCount -= superseded;
     }
     this.ledger.add(revision, bytes);
+    if (this.tallies.isActive)
+      this.tallies.note(key, before === 0 ? 1 : 0, value.length + (before === 0 ? key.length : -table.valueBytes(before)));
     // The new lease is attached before the old one is detached. They may be the same lease, which
     // must not end in between.
     if (lease !== undefined) this.leases.attach(lease, ref);
@@ -114,6 +141,7 @@ export class RevisionedData {
     const valueBytes = table.valueBytes(before);
     this.ledger.add(revision, EVENT_BYTES + 2 * (RECORD_OVERHEAD_BYTES + keyBytes) + valueBytes);
     this.#liveByteCount -= RECORD_OVERHEAD_BYTES + keyBytes + valueBytes;
+    if (this.tallies.isActive) this.tallies.note(key, -1, -keyBytes - valueBytes);
     table.delete(deletedRecord);
     deletedRecord.key = NOTHING;
     if (this.leave(before)) this.leasedKeysDeleted++;

@@ -15,7 +15,7 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
-import { IntervalIndex } from "./interval-index.ts";
+import { IntervalIndex } from "../table/interval-index.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
 import { watchEventBytes, writeWatchEvent } from "./event.ts";

@@ -6,7 +6,7 @@ import { apply } from "../test/applying.ts";
 import { hubOf } from "../test/hub-of.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { IntervalIndex } from "./interval-index.ts";
+import { IntervalIndex } from "../table/interval-index.ts";
 import { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
 import { bytesOf, intervalOf } from "../test/model.ts";

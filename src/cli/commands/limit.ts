@@ -1,0 +1,149 @@
+/** The limits of users and prefixes. etcd has no calls for them, so these commands speak the protocol of connect(). */
+import { unpackAnswer, type RemoteAnswer } from "../../api/remote/protocol.ts";
+import type { MessageInit } from "../../api/schema/messages.ts";
+import type { LimitsOf, LimitStatus, UsageLimits } from "../../client/auth.ts";
+import { limitsChange } from "../../client/auth/auth-calls.ts";
+import { limitStatusesOf } from "../../client/calls/limit-errors.ts";
+import { refusalError } from "../../client/calls/refusal-errors.ts";
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { CommandBatch } from "../../core/kv/commands/command.ts";
+import { ResultReader } from "../../core/kv/results/result.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { fromWire } from "../../errors.ts";
+import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+import type { CommandLine, OptionSpec, WordSpec } from "../command-line.ts";
+import { printAnswer, type ProgramCommand, type World } from "../command.ts";
+import { EXIT, ExitError, usageError } from "../exit.ts";
+import { jsonBytes, shown, shownOnTerminal, size, table } from "../output.ts";
+import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { accountsCommand, nameOf } from "./role.ts";
+
+const SUBJECT_WORDS: readonly WordSpec[] = [{ name: "kind" }, { name: "name" }];
+const LIMIT_OPTIONS: readonly OptionSpec[] = [
+  { name: "bytes", kind: "number", value: "N", help: "Allows this many bytes of keys and values" },
+  { name: "keys", kind: "number", value: "N", help: "Allows this many keys" },
+  { name: "watches", kind: "number", value: "N", help: "Allows this many watches on each member" },
+  { name: "operations", kind: "number", value: "N", help: "Allows this many operations per second on each member" },
+];
+/** A member answers by the time limit of the call. Its answer may take this much longer to arrive. */
+const GRACE_MS = 500;
+
+/** Sends one request on a stream of its own, and resolves with the answer. */
+async function ask<K extends RemoteAnswer["kind"]>(
+  { remote, world }: { readonly remote: Remote; readonly world: World },
+  request: MessageInit<"d_engine.remote.Request">,
+  kind: K,
+): Promise<RemoteAnswer & { readonly kind: K }> {
+  const signal = AbortSignal.any([world.signal, AbortSignal.timeout(remote.timeoutMs + GRACE_MS)]);
+  const numbered = { ...request, id: 1, timeout_ms: remote.timeoutMs };
+  try {
+    for await (const message of remote.stream("d_engine.remote.Remote", "Calls", numbered, { signal })) {
+      const answer = unpackAnswer(message);
+      if (answer.kind === "failed") throw fromWire(answer.error);
+      if (answer.kind === kind) return answer as RemoteAnswer & { readonly kind: K };
+    }
+  } catch (error) {
+    if (RpcError.is(error) && error.code === GrpcStatus.UNIMPLEMENTED)
+      throw new ExitError(EXIT.refused, "only servers of d-engine have limits for users and prefixes", { cause: error });
+    if (!signal.aborted || world.signal.aborted) throw error;
+  }
+  const isWrite = kind === "written";
+  throw new ExitError(
+    isWrite ? EXIT.mayHaveApplied : EXIT.unavailable,
+    `the server has not answered${isWrite ? " (it may have been done)" : ""}`,
+  );
+}
+
+/** Resolves with the limits that the user may see, as the member that answers knows them now. */
+export async function readLimits(remote: Remote, world: World): Promise<readonly LimitStatus[]> {
+  const { inspection } = await ask({ remote, world }, { inspect: true }, "inspect");
+  return limitStatusesOf(inspection.limits);
+}
+
+async function setLimits(remote: Remote, world: World, of: LimitsOf, limits: UsageLimits): Promise<void> {
+  const batch = new CommandBatch(256, undefined, FEATURE_LEVEL);
+  batch.changeAccounts(limitsChange(of, limits));
+  const write = { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) };
+  const reader = new ResultReader((await ask({ remote, world }, { write }, "written")).results);
+  if (!reader.next() || reader.refusal === undefined) return;
+  if (reader.refusal.code === "userNotFound") throw new ExitError(EXIT.no, `there is no ${describe(of)}`);
+  throw refusalError(reader.refusal);
+}
+
+function subjectOf(line: CommandLine): LimitsOf {
+  const kind = line.word("kind");
+  if (kind !== "user" && kind !== "prefix") throw usageError(`KIND must be user or prefix, not ${JSON.stringify(kind)}`);
+  return kind === "user" ? { user: nameOf(line, "name") } : { prefix: nameOf(line, "name") };
+}
+
+function describe(of: LimitsOf): string {
+  if ("user" in of) return `user ${shownOnTerminal(of.user)}`;
+  return `prefix ${shownOnTerminal(typeof of.prefix === "string" ? of.prefix : shown(of.prefix))}`;
+}
+
+/** Returns for each user and prefix its name, and a text about its limits and their use. */
+export function limitRows(statuses: readonly LimitStatus[]): string[][] {
+  return statuses.map(({ of, limits: { bytesMax, keysMax, watchesMax, operationsPerSecondMax: rate }, used }) => {
+    const parts = [
+      bytesMax !== undefined && `${used.bytes === undefined ? "?" : size(used.bytes)} of ${size(bytesMax)}`,
+      keysMax !== undefined && `${used.keys ?? "?"} of ${keysMax} keys`,
+      watchesMax !== undefined && `${used.watches} of ${watchesMax} watches`,
+      rate !== undefined && `${rate} operations per second (${used.operations} done, ${used.refusedOperations} refused)`,
+    ];
+    return [describe(of), parts.filter((part) => part !== false).join(", ")];
+  });
+}
+
+export function limitsJson(statuses: readonly LimitStatus[]): unknown {
+  return statuses.map(({ of, ...rest }) => ({
+    of: "user" in of || typeof of.prefix === "string" ? of : { prefix: jsonBytes(of.prefix) },
+    ...rest,
+  }));
+}
+
+const limitSet = accountsCommand(
+  {
+    name: "limit set",
+    summary: "Replaces all limits of a user or a prefix. KIND is user or prefix.",
+    words: SUBJECT_WORDS,
+    options: LIMIT_OPTIONS,
+    notes: ["What you leave out has no limit. A user counts all keys that it may write."],
+  },
+  async (remote, line, world) => {
+    const of = subjectOf(line);
+    const [bytesMax, keysMax, watchesMax, operationsPerSecondMax] = LIMIT_OPTIONS.map(({ name }) => line.number(name));
+    if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError("give --bytes, --keys, --watches or --operations");
+    const limits = { bytesMax, keysMax, watchesMax, operationsPerSecondMax };
+    await setLimits(remote, world, of, limits);
+    return { json: { of, limits }, text: `the limits of ${describe(of)} are set` };
+  },
+);
+
+const limitDelete = accountsCommand(
+  { name: "limit delete", summary: "Removes all limits of a user or a prefix. KIND is user or prefix.", words: SUBJECT_WORDS },
+  async (remote, line, world) => {
+    const of = subjectOf(line);
+    await setLimits(remote, world, of, {});
+    return { json: { of }, text: `${describe(of)} has no limits` };
+  },
+);
+
+const limitList: ProgramCommand = {
+  spec: {
+    name: "limit list",
+    summary: "Shows the limits of users and prefixes, and their use. A user without the role root sees its own.",
+    words: [],
+    options: ASKING_OPTIONS,
+    notes: ["Watches and operations are those of the member that answers."],
+  },
+  run: (line, world) =>
+    withRemote(line, world, async (remote) => {
+      // This call is linearizable, so the member then knows all limits that were set before.
+      await remote.call("etcdserverpb.Auth", "AuthStatus", {});
+      const limits = await readLimits(remote, world);
+      await printAnswer(line, world, limitsJson(limits), table(limitRows(limits)));
+      return EXIT.done;
+    }),
+};
+
+export const limitCommands: readonly ProgramCommand[] = [limitSet, limitDelete, limitList];

@@ -1,0 +1,45 @@
+/**
+ * Says which of a user's calls to the node are operations, and takes them from the throttle. An
+ * operation reads or writes keys, or grants a lease. Deletions and renewals are none, so that no limit
+ * keeps anybody from making room or from holding a lock.
+ */
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import type { Caller } from "../../core/kv/accounts/caller.ts";
+import type { Need } from "../../core/kv/accounts/judge.ts";
+import { isOperation, needsOfCommand } from "../../core/kv/commands/command-needs.ts";
+import { CommandReader } from "../../core/kv/commands/command.ts";
+import { withRefusals } from "../../core/kv/commands/no-space.ts";
+import type { LimitExcess } from "../../core/kv/refusals.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+import type { ToNode } from "../../node/context/boundary.ts";
+import { limitError } from "../calls/limit-errors.ts";
+import type { Throttle } from "./throttle.ts";
+
+/** Returns for each of these packed commands why it is refused, or undefined. */
+export function takeCommands(throttle: Throttle, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
+  const reader = new CommandReader();
+  reader.open(commands, FEATURE_LEVEL);
+  const excesses = [];
+  for (let fault = reader.next(); fault !== "end"; fault = reader.next())
+    excesses.push(fault === undefined && isOperation(reader) ? throttle.take(caller, needsOfCommand(reader)) : undefined);
+  return excesses;
+}
+
+/**
+ * Returns the call as it may be sent, or throws OVERLOADED. If only some commands of a batch are
+ * refused, their refusals take their places, and the others go on.
+ */
+export function throttled(throttle: Throttle, caller: Caller, call: ToNode, needs: readonly Need[]): ToNode {
+  let excess: LimitExcess | undefined;
+  if (call.kind === "write") {
+    const excesses = takeCommands(throttle, caller, call.record.subarray(BATCH_PREFIX_BYTES));
+    if (excesses.every((one) => one === undefined)) return call;
+    if (excesses.includes(undefined)) return { ...call, record: withRefusals(call.record, excesses) };
+    // A refusal in the log would cost the cluster as much as the write. The batch has one error.
+    excess = excesses[0];
+  } else if (call.kind === "read") excess = throttle.takeEach(caller, needs);
+  // The further pages of a scan belong to the operation that has begun it.
+  else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = throttle.take(caller, needs);
+  if (excess !== undefined) throw limitError(excess);
+  return call;
+}

@@ -1,0 +1,110 @@
+/**
+ * The limits of users and prefixes. They are a part of the accounts. The machine judges keys and
+ * bytes (state/limit-tallies.ts), and each member watches and operations (client/auth/throttle.ts).
+ */
+import { bytesOfMapKey, prefixEnd, type KeyInterval } from "../../bytes.ts";
+import { isCount } from "../../count.ts";
+import { LIMITED_MAX, LIMITED_PREFIX_BYTES_MAX } from "../limits.ts";
+import type { LimitSubject, RefusalCode } from "../refusals.ts";
+import { asciiJson, parsedFields } from "./ascii-json.ts";
+import { isAccountName } from "./caller.ts";
+import { isBound } from "./grants.ts";
+
+export const LIMIT_NAMES = ["bytesMax", "keysMax", "watchesMax", "operationsPerSecondMax"] as const;
+
+/** What is left out has no limit. */
+export type LimitValues = { readonly [Name in (typeof LIMIT_NAMES)[number]]?: number | undefined };
+
+/** The limits of one user or prefix. A change makes a new object. */
+export interface AccountLimit {
+  readonly of: LimitSubject;
+  readonly values: LimitValues;
+  /** No other limit has this number, which is below LIMITED_MAX. Threads count its use there. */
+  readonly slot: number;
+  /** The revision of the accounts that has set these values. */
+  readonly since: number;
+}
+
+/** Returns undefined if the value names no user and no prefix. */
+export function readSubject(value: unknown): LimitSubject | undefined {
+  const { user, prefix } = parsedFields(value);
+  if (prefix === undefined) return isAccountName(user) ? { user } : undefined;
+  return isBound(prefix) && prefix.length > 0 && prefix.length <= LIMITED_PREFIX_BYTES_MAX ? { prefix } : undefined;
+}
+
+/** Returns undefined if a value is wrong. Other fields are dropped. */
+export function readLimitValues(value: unknown): LimitValues | undefined {
+  const fields = parsedFields(value);
+  const given = LIMIT_NAMES.filter((name) => fields[name] !== undefined);
+  if (!given.every((name) => isCount(fields[name])) || fields["operationsPerSecondMax"] === 0) return undefined;
+  return Object.fromEntries(given.map((name) => [name, fields[name]]));
+}
+
+export function intervalOfPrefix(prefix: string): KeyInterval {
+  const start = bytesOfMapKey(prefix);
+  return { start, end: prefixEnd(start) };
+}
+
+export class AccountLimits {
+  /** Rises with each change. */
+  changes = 0;
+  readonly #limits = new Map<string, AccountLimit>();
+  readonly #slots = new Set<number>();
+
+  get size(): number {
+    return this.#limits.size;
+  }
+
+  get(of: LimitSubject): AccountLimit | undefined {
+    return this.#limits.get(nameOf(of));
+  }
+
+  all(): IterableIterator<AccountLimit> {
+    return this.#limits.values();
+  }
+
+  /** Replaces the limits of a user or a prefix. Without any value, it removes them. */
+  set(of: LimitSubject, values: LimitValues, since: number): RefusalCode | undefined {
+    if (LIMIT_NAMES.every((name) => values[name] === undefined)) return void this.remove(of);
+    let slot = this.get(of)?.slot;
+    if (slot === undefined) for (slot = 0; this.#slots.has(slot);) slot++;
+    if (slot >= LIMITED_MAX) return "limitsFull";
+    this.#add({ of, values, slot, since });
+    return undefined;
+  }
+
+  remove(of: LimitSubject): void {
+    const limit = this.get(of);
+    if (limit === undefined) return;
+    this.#limits.delete(nameOf(of));
+    this.#slots.delete(limit.slot);
+    this.changes++;
+  }
+
+  #add(limit: AccountLimit): void {
+    this.#limits.set(nameOf(limit.of), limit);
+    this.#slots.add(limit.slot);
+    this.changes++;
+  }
+
+  /** Returns each limit as a text of JSON. */
+  copy(): string[] {
+    return Array.from(this.all(), (limit) => asciiJson(limit));
+  }
+
+  /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
+  restore(parsed: unknown): boolean {
+    const fields = parsedFields(parsed);
+    const { slot, since } = fields;
+    const of = readSubject(fields["of"]);
+    const values = readLimitValues(fields["values"]);
+    if (of === undefined || values === undefined || !isCount(slot) || !isCount(since)) return false;
+    if (slot >= LIMITED_MAX || this.#slots.has(slot) || this.get(of) !== undefined) return false;
+    this.#add({ of, values, slot, since });
+    return true;
+  }
+}
+
+function nameOf(of: LimitSubject): string {
+  return "user" in of ? `u${of.user}` : `p${of.prefix}`;
+}

@@ -1,0 +1,78 @@
+/**
+ * Judges a transaction by the limits of users and prefixes, before anything is written. It counts by
+ * net growth, so a transaction may replace keys of a prefix that is full. The keys that it deletes are
+ * looked at only until they have made enough room.
+ */
+import type { KeyInterval } from "../../bytes.ts";
+import { boundsOf, type Span } from "../accounts/grants.ts";
+import { isOneKey, type TxnPut } from "../commands/txn-command.ts";
+import type { LimitExcess } from "../refusals.ts";
+import { excessOf, grow, holdsFor, SpanWalk, type Amount, type Tally } from "../state/limit-tallies.ts";
+import type { RevisionedData } from "../state/state.ts";
+
+/** Call put() and delete() for the operations of the path, then step() until `isDone` is true. */
+export class TxnGrowth {
+  isDone = false;
+  readonly #data: RevisionedData;
+  readonly #user: string | undefined;
+  /** From the first step on, it has only the tallies that grow too much. */
+  readonly #growths = new Map<Tally, Amount>();
+  readonly #deleted: (Uint8Array | KeyInterval)[] = [];
+  #walk: SpanWalk | undefined = undefined;
+
+  /** `user` is undefined if no account writes. */
+  constructor(data: RevisionedData, user: string | undefined) {
+    this.#data = data;
+    this.#user = user;
+  }
+
+  /** A path writes no key twice, so each put is compared with the data before the transaction. */
+  put({ key, value, ignoreValue }: TxnPut): void {
+    if (ignoreValue) return;
+    const { keys, bytes } = this.#data.growthOf(key, value.length);
+    for (const tally of this.#data.tallies.of(key)) {
+      if (!holdsFor(tally, this.#user)) continue;
+      const growth = this.#growths.get(tally);
+      if (growth === undefined) this.#growths.set(tally, { keys, bytes });
+      else grow(growth, keys, bytes);
+    }
+  }
+
+  delete(where: Uint8Array | KeyInterval): void {
+    this.#deleted.push(where);
+  }
+
+  /** Looks at up to `budget` keys, and returns what is left of the budget. */
+  step(budget: number): number {
+    const { table, tallies } = this.#data;
+    const growths = this.#growths;
+    if (this.#walk === undefined) {
+      for (const [tally, growth] of growths) if (excessOf(tally, growth) === undefined) growths.delete(tally);
+      this.#walk = new SpanWalk(table, growths.size === 0 ? [] : this.#deleted.map(spanOf));
+    }
+    let left = budget;
+    for (; left > 0 && growths.size > 0 && !this.#walk.isDone; left--) {
+      const ref = this.#walk.next();
+      for (const tally of ref === 0 ? [] : tallies.of(table.key(ref))) {
+        const growth = growths.get(tally);
+        if (growth === undefined) continue;
+        grow(growth, -1, -table.keyBytes(ref) - table.valueBytes(ref));
+        if (excessOf(tally, growth) === undefined) growths.delete(tally);
+      }
+    }
+    this.isDone = growths.size === 0 || this.#walk.isDone;
+    return left;
+  }
+
+  /** Returns why the transaction is refused. It is valid once `isDone` is true. */
+  excess(): LimitExcess | undefined {
+    const [first] = [...this.#growths].toSorted(([one], [other]) => one.limit.slot - other.limit.slot);
+    return first && excessOf(...first);
+  }
+}
+
+function spanOf(where: Uint8Array | KeyInterval): Span {
+  if (!isOneKey(where)) return boundsOf(where);
+  const [key] = boundsOf({ start: where, end: undefined });
+  return [key, `${key}\0`];
+}

@@ -1,0 +1,252 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
+import { bytesOfMapKey as bytes, mapKey } from "../../bytes.ts";
+import { FEATURE_LEVEL } from "../../levels.ts";
+import type { AccountChange } from "../accounts/account-change.ts";
+import { intervalOfPrefix, type AccountLimit } from "../accounts/account-limits.ts";
+import { createCaller } from "../accounts/caller.ts";
+import type { Grant } from "../accounts/grants.ts";
+import { judge } from "../accounts/judge.ts";
+import { packTxn } from "../commands/txn-codec.ts";
+import type { TxnCommandOp } from "../commands/txn-command.ts";
+import { LIMITED_MAX } from "../limits.ts";
+import type { KvMachine } from "../machine/machine.ts";
+import { isLimitRefusal, type Refusal } from "../refusals.ts";
+import { ResultReader } from "../results/result.ts";
+import { SnapshotFault, SnapshotReading, SnapshotRestoring } from "../snapshots/restoring.ts";
+import { createTable } from "../table/packed-table.ts";
+import { apply, batchOf, begin, newMachine, type Build } from "../test/applying.ts";
+import { checkTxn } from "../commands/txn-check.ts";
+
+const USERS = ["u", "v"];
+const ROLES = ["p", "q"];
+
+const key = fc.string({ unit: fc.constantFrom("a", "b", "\u00FF"), minLength: 1, maxLength: 3 });
+const value = fc.constantFrom("", "1", "99", "12345").map(bytes);
+const user = fc.constantFrom(...USERS);
+const role = fc.constantFrom(...ROLES);
+const grant = fc.tuple(key, fc.constantFrom("key", "prefix", "rest")).map(([start, kind]): Grant => {
+  const { end = Uint8Array.of(0) } = intervalOfPrefix(start);
+  return ["readwrite", start, kind === "key" ? "" : kind === "rest" ? "\0" : mapKey(end)];
+});
+const change: fc.Arbitrary<AccountChange> = fc.oneof(
+  {
+    weight: 5,
+    arbitrary: fc.record({
+      kind: fc.constant("setLimits"),
+      of: fc.oneof(fc.record({ user }), fc.record({ prefix: key.map((text) => text.slice(0, 2)) })),
+      values: fc.record({ keysMax: fc.nat(5), bytesMax: fc.nat(20), watchesMax: fc.nat(1) }, { requiredKeys: [] }),
+    }),
+  },
+  fc.record({ kind: fc.constantFrom("grantRole", "revokeRole"), user, role: fc.constantFrom(...ROLES, "root") }),
+  fc.record({ kind: fc.constant("grantPermission"), role, grant }),
+  fc.record({ kind: fc.constant("deleteUser"), user }),
+  fc.record({ kind: fc.constant("addUser"), user, hash: fc.constant(undefined), roles: fc.constant(["p"]) }),
+  fc.record({ kind: fc.constant("deleteRole"), role: fc.constant("q") }),
+  // So many ranges stand in the index as one span.
+  fc.uniqueArray(key, { minLength: 18, maxLength: 22 }).map((keys): AccountChange => {
+    return { kind: "addRole", role: "q", grants: keys.map((one) => ["readwrite", one, ""]) };
+  }),
+);
+const put = (name: string, content: Uint8Array): TxnCommandOp => {
+  return {
+    kind: "put",
+    key: bytes(name),
+    value: content,
+    prevKv: false,
+    ignoreValue: false,
+    ignoreLease: false,
+    lease: undefined,
+    ttlMs: undefined,
+  };
+};
+const op: fc.Arbitrary<TxnCommandOp> = fc.oneof(
+  fc.tuple(key, value).map(([name, content]) => put(name, content)),
+  fc.tuple(key, fc.boolean()).map(([name, isOne]): TxnCommandOp => ({
+    kind: "delete",
+    where: isOne ? bytes(name) : intervalOfPrefix(name),
+    prevKv: false,
+  })),
+);
+const txnOf =
+  (success: readonly TxnCommandOp[]): Build =>
+  (batch) =>
+    batch.txn(packTxn({ compare: [], success, failure: [] }));
+const write: fc.Arbitrary<Build> = fc.oneof(
+  {
+    weight: 4,
+    arbitrary: fc.tuple(key, value, fc.constantFrom(undefined, undefined, 5)).map(
+      ([name, content, ttlMs]): Build =>
+        (batch) =>
+          batch.put(bytes(name), content, { ttlMs }),
+    ),
+  },
+  {
+    weight: 4,
+    arbitrary: fc
+      .array(op, { maxLength: 5 })
+      .filter((success) => checkTxn({ compare: [], success, failure: [] }, 10) === undefined)
+      .map(txnOf),
+  },
+  fc.tuple(key, value).map(
+    ([name, content]): Build =>
+      (batch) =>
+        batch.compareAndSwap(bytes(name), undefined, content),
+  ),
+  key.map(
+    (name): Build =>
+      (batch) =>
+        batch.increment(bytes(name), 9),
+  ),
+  key.map(
+    (name): Build =>
+      (batch) =>
+        batch.put(bytes(name), new Uint8Array(0), { ignoreValue: true }),
+  ),
+  key.map(
+    (name): Build =>
+      (batch) =>
+        batch.deleteRange(intervalOfPrefix(name)),
+  ),
+);
+const action = fc.oneof(
+  { weight: 12, arbitrary: fc.record({ write, user: fc.option(user, { nil: undefined }) }) },
+  { weight: 4, arbitrary: fc.record({ change }) },
+  fc.constantFrom("restore", "expire", "compact"),
+);
+
+/** Applies one command, a record at a time, and returns its refusal. Auth is off, so it needs no rights. */
+function run(machine: KvMachine, build: Build, name?: string): Refusal | undefined {
+  const { record, count } = batchOf((batch) => {
+    build(batch);
+    if (name !== undefined) batch.calledBy(createCaller({ user: name }));
+  });
+  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const place = { index: machine.appliedIndex + 1, term: 1, clockMs: machine.clockMs, featureLevel: FEATURE_LEVEL };
+  machine.begin({ ...place, commands: record.subarray(BATCH_PREFIX_BYTES), count, callers }, true);
+  while (!machine.step(1));
+  const reader = new ResultReader(machine.results());
+  assert.ok(reader.next());
+  return reader.refusal;
+}
+
+const changing =
+  (what: AccountChange): Build =>
+  (batch) =>
+    batch.changeAccounts(what);
+
+function restored(machine: KvMachine): KvMachine {
+  const reading = new SnapshotReading(machine.copy());
+  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 3, high: 4 } }) });
+  for (let slice = reading.read(200); slice !== undefined; slice = reading.read(200)) restoring.write(slice);
+  const copy = restoring.finish({ index: machine.appliedIndex, term: 1 });
+  assert.ok(!(copy instanceof SnapshotFault));
+  return copy;
+}
+
+/** Looks at every key. `accounts` are those by which a user's keys are found. */
+function recount({ table }: KvMachine, { accounts }: KvMachine, { of }: AccountLimit): { keys: number; bytes: number } {
+  const amount = { keys: 0, bytes: 0 };
+  const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", "live");
+  for (let ref = cursor.next(); ref !== 0; ref = cursor.next()) {
+    const where = table.key(ref);
+    const isCounted =
+      "prefix" in of
+        ? mapKey(where).startsWith(of.prefix)
+        : judge(accounts, createCaller({ user: of.user, isAlwaysJudged: true }), [{ kind: "write", where }]) === undefined;
+    if (isCounted) Object.assign(amount, { keys: amount.keys + 1, bytes: amount.bytes + where.length + table.valueBytes(ref) });
+  }
+  return amount;
+}
+
+/** Finds out what a write would exceed, by doing it on a copy that has no limits. */
+function expectedExcess(machine: KvMachine, build: Build, name: string | undefined): Refusal | undefined {
+  const limits = [...machine.accounts.limits.all()].toSorted((one, other) => one.slot - other.slot);
+  if (limits.length === 0) return undefined;
+  const free = restored(machine);
+  for (const { of } of limits) run(free, changing({ kind: "setLimits", of, values: {} }));
+  run(free, build, name);
+  for (const limit of limits) {
+    const { of, values } = limit;
+    const [before, after] = [recount(machine, machine, limit), recount(free, machine, limit)];
+    if ("user" in of && of.user !== name) continue;
+    for (const what of ["keys", "bytes"] as const) {
+      const max = values[`${what}Max`] ?? Infinity;
+      if (after[what] > Math.max(before[what], max))
+        return { code: `${what}Limit`, max, lease: undefined, used: before[what], of };
+    }
+  }
+  return undefined;
+}
+
+test("limits count what a simple recount finds, and refuse just the writes that would grow beyond them", () => {
+  const refused = new Set<string>();
+  const property = fc.property(fc.array(action, { minLength: 30, maxLength: 60 }), grant, (actions, first) => {
+    let machine = newMachine();
+    run(machine, changing({ kind: "addRole", role: "p", grants: [first] }));
+    for (const name of USERS) run(machine, changing({ kind: "addUser", user: name, hash: undefined, roles: ["p"] }));
+    for (const next of actions) {
+      if (next === "restore") machine = restored(machine);
+      else if (next === "expire") apply(machine, () => {}, machine.clockMs + 10);
+      else if (next === "compact") run(machine, (batch) => batch.compact(machine.revision));
+      else if ("change" in next) run(machine, changing(next.change));
+      else {
+        const expected = expectedExcess(machine, next.write, next.user);
+        const { revision, leases } = machine;
+        const refusal = run(machine, next.write, next.user);
+        assert.deepEqual(refusal && isLimitRefusal(refusal.code) ? refusal : undefined, expected);
+        if (expected !== undefined) assert.deepEqual([machine.revision, machine.leases], [revision, leases]);
+        if (expected !== undefined) refused.add(`${expected.code} ${Object.keys(expected.of!)[0]}`);
+      }
+      for (const limit of machine.accounts.limits.all()) {
+        const amount = machine.amountOf(limit);
+        const isCounted = (limit.values.keysMax ?? limit.values.bytesMax) !== undefined;
+        assert.deepEqual(
+          amount && { keys: amount.keys, bytes: amount.bytes },
+          isCounted ? recount(machine, machine, limit) : undefined,
+        );
+      }
+    }
+  });
+  fc.assert(property, { numRuns: Number(process.env["D_ENGINE_LIMIT_RUNS"] ?? 40), endOnFailure: true, seed: 15 });
+  assert.equal(refused.size, 4, "keys and bytes of users and of prefixes were all exceeded");
+});
+
+test("a transaction may replace the keys of a full prefix, and a key that it deletes twice makes room once", () => {
+  const machine = newMachine();
+  run(machine, txnOf([put("a1", bytes("")), put("a2", bytes(""))]));
+  run(machine, changing({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 2 } }));
+  const remove = (prefix: string): TxnCommandOp => ({ kind: "delete", where: intervalOfPrefix(prefix), prevKv: false });
+  const puts = [put("a3", bytes("")), put("a4", bytes(""))];
+  assert.equal(run(machine, txnOf([...puts, remove("a1"), remove("a1")]))?.code, "keysLimit");
+  assert.equal(run(machine, txnOf([...puts, remove("a1"), remove("a2")])), undefined);
+});
+
+test("the keys that a new limit finds are counted in slices, before the next command", () => {
+  const machine = newMachine();
+  apply(machine, (batch) => {
+    for (let at = 0; at < 5_000; at++) batch.put(bytes(`a${at}`), bytes(""));
+  });
+  begin(machine, (batch) => {
+    batch.changeAccounts({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 5_000 } });
+    batch.put(bytes("another"), bytes(""));
+  });
+  let steps = 0;
+  for (; !machine.step(100); steps++)
+    if (steps < 40) assert.equal(machine.amountOf(machine.accounts.limits.get({ prefix: "a" })!), undefined);
+  assert.ok(steps >= 50);
+  const reader = new ResultReader(machine.results());
+  assert.ok(reader.next() && reader.next());
+  assert.equal(reader.refusal?.used, 5_000);
+});
+
+test("the number of limits has a bound, and a limit that is removed makes room", () => {
+  const machine = newMachine();
+  const set = (prefix: string, keysMax?: number): string | undefined =>
+    run(machine, changing({ kind: "setLimits", of: { prefix }, values: { keysMax } }))?.code;
+  for (let at = 0; at < LIMITED_MAX; at++) assert.equal(set(`p${at}/`, 1), undefined);
+  assert.deepEqual([set("more", 1), set("p7/", 2), set("p7/"), set("more", 1)], ["limitsFull", undefined, undefined, undefined]);
+  assert.deepEqual([set("", 1), set("x".repeat(257), 1), set("more", -1)], ["malformed", "malformed", "malformed"]);
+});

@@ -1,0 +1,199 @@
+/**
+ * Counts the live keys and their bytes for each limit that bounds them. A prefix counts the keys under
+ * it, and a user those that it may write. So the counts follow from the data and the accounts alone.
+ * They are equal on all members, and no snapshot needs to hold them.
+ */
+import { mapKey, type KeyInterval } from "../../bytes.ts";
+import { intervalOfPrefix, type AccountLimit } from "../accounts/account-limits.ts";
+import { ROOT, type Accounts } from "../accounts/accounts.ts";
+import { intervalOfSpan, joinSpans, KeyCover, type Span } from "../accounts/grants.ts";
+import type { LimitExcess } from "../refusals.ts";
+import { IntervalIndex } from "../table/interval-index.ts";
+import type { RecordRef, Table, TableCursor } from "../table/table.ts";
+
+/** A user with more ranges stands in the index with one span around all of them. */
+const SPANS_MAX = 16;
+const ALL_KEYS: readonly KeyCover[] = [new KeyCover([["write", "\0", "\0"]], "write")];
+
+/** A number of keys, and the bytes of these keys and of their values. */
+export interface Amount {
+  keys: number;
+  bytes: number;
+}
+
+export interface Tally extends Amount {
+  limit: AccountLimit;
+  /** It is false until the keys that were there before are counted. */
+  isCounted: boolean;
+  readonly covers: readonly KeyCover[];
+  /** They do not overlap. If `isExact` is false, they have keys that the covers do not have. */
+  readonly spans: readonly Span[];
+  readonly isExact: boolean;
+}
+
+/** Walks over the live keys of some spans, and meets each key once. */
+export class SpanWalk {
+  readonly #table: Table;
+  readonly #spans: Span[];
+  #cursor: TableCursor | undefined = undefined;
+
+  constructor(table: Table, spans: readonly Span[]) {
+    this.#table = table;
+    this.#spans = joinSpans(spans);
+  }
+
+  get isDone(): boolean {
+    return this.#cursor === undefined && this.#spans.length === 0;
+  }
+
+  /** Returns the next record, or 0 at the end of a span. */
+  next(): RecordRef {
+    this.#cursor ??= this.#table.cursor(intervalOfSpan(this.#spans.pop()!), "ascending", "live");
+    const ref = this.#cursor.next();
+    if (ref === 0) this.#cursor = undefined;
+    return ref;
+  }
+}
+
+/** Each state has one. After a change of the accounts call follow(), and then count() while `isCounting`. */
+export class LimitTallies {
+  /** While this is false, nobody needs to call any method but follow(). */
+  isActive = false;
+  readonly #accounts: Accounts;
+  readonly #table: Table;
+  /** The keys of the map are the slots of the limits. */
+  readonly #tallies = new Map<number, Tally>();
+  readonly #index = new IntervalIndex<Set<Tally>>();
+  #walk: SpanWalk | undefined = undefined;
+
+  constructor(accounts: Accounts, table: Table) {
+    this.#accounts = accounts;
+    this.#table = table;
+  }
+
+  get isCounting(): boolean {
+    return this.#walk !== undefined;
+  }
+
+  /** Returns undefined if the limit bounds neither keys nor bytes, or while they are counted. */
+  amountOf({ slot }: AccountLimit): Readonly<Amount> | undefined {
+    const tally = this.#tallies.get(slot);
+    return tally?.isCounted === true ? tally : undefined;
+  }
+
+  /** Takes over one change of the accounts. All tallies whose keys have changed share one walk. */
+  follow(): void {
+    const { limits } = this.#accounts;
+    for (const tally of this.#tallies.values()) {
+      const limit = limits.get(tally.limit.of);
+      if (limit !== undefined && boundsData(limit) && this.#hasSameKeys(tally)) tally.limit = limit;
+      else this.#remove(tally);
+    }
+    const spans: Span[] = [];
+    for (const limit of limits.all()) if (boundsData(limit) && !this.#tallies.has(limit.slot)) spans.push(...this.#add(limit));
+    if (spans.length > 0) this.#walk = new SpanWalk(this.#table, spans);
+    this.isActive = this.#tallies.size > 0;
+  }
+
+  /** Counts up to `budget` keys, and returns what is left of the budget. */
+  count(budget: number): number {
+    const walk = this.#walk!;
+    const table = this.#table;
+    let left = budget;
+    for (; left > 0 && !walk.isDone; left--) {
+      const ref = walk.next();
+      if (ref === 0) continue;
+      const found = this.of(table.key(ref));
+      for (const tally of found) if (!tally.isCounted) grow(tally, 1, table.keyBytes(ref) + table.valueBytes(ref));
+      left -= found.length >>> 3;
+    }
+    if (!walk.isDone) return 0;
+    this.#walk = undefined;
+    for (const tally of this.#tallies.values()) tally.isCounted = true;
+    return left;
+  }
+
+  /** Returns the tallies that count the key. */
+  of(key: Uint8Array): Tally[] {
+    const sets: Set<Tally>[] = [];
+    this.#index.collect(key, sets);
+    const found: Tally[] = [];
+    for (const set of sets)
+      for (const tally of set) if (tally.isExact || tally.covers.some((cover) => cover.has(key))) found.push(tally);
+    return found;
+  }
+
+  /** Must be called for each put and each deletion. The numbers may be negative. */
+  note(key: Uint8Array, keys: number, bytes: number): void {
+    for (const tally of this.of(key)) grow(tally, keys, bytes);
+  }
+
+  #coversOf({ of }: AccountLimit): readonly KeyCover[] {
+    if ("prefix" in of) {
+      const { end } = intervalOfPrefix(of.prefix);
+      return [new KeyCover([["write", of.prefix, end === undefined ? "\0" : mapKey(end)]], "write")];
+    }
+    const roles = this.#accounts.user(of.user)?.roles ?? [];
+    if (roles.includes(ROOT)) return ALL_KEYS;
+    return roles.flatMap((name) => this.#accounts.role(name)?.write ?? []).filter(({ size }) => size > 0);
+  }
+
+  /** A role gets new covers whenever it changes, so they need not be compared by their keys. */
+  #hasSameKeys({ limit, covers }: Tally): boolean {
+    if ("prefix" in limit.of) return true;
+    const present = this.#coversOf(limit);
+    return present.length === covers.length && present.every((cover, at) => cover === covers[at]);
+  }
+
+  /** Returns the spans that must be counted. */
+  #add(limit: AccountLimit): readonly Span[] {
+    const covers = this.#coversOf(limit);
+    const isExact = covers.reduce((sum, { size }) => sum + size, 0) <= SPANS_MAX;
+    const joined = joinSpans(covers.flatMap((cover) => (isExact ? cover.spans() : [cover.hull()])));
+    const spans: readonly Span[] = isExact ? joined : [[joined[0]![0], joined.at(-1)![1]]];
+    const tally = { limit, covers, spans, isExact, keys: 0, bytes: 0, isCounted: spans.length === 0 };
+    this.#tallies.set(limit.slot, tally);
+    for (const interval of intervalsOf(tally)) {
+      const set = this.#index.get(interval);
+      if (set === undefined) this.#index.add(interval, new Set([tally]));
+      else set.add(tally);
+    }
+    return spans;
+  }
+
+  #remove(tally: Tally): void {
+    this.#tallies.delete(tally.limit.slot);
+    for (const interval of intervalsOf(tally)) {
+      const set = this.#index.get(interval)!;
+      set.delete(tally);
+      if (set.size === 0) this.#index.remove(interval);
+    }
+  }
+}
+
+/** Tells whether the limit holds for a write of this user. `user` is undefined if no account writes. */
+export function holdsFor({ limit: { of } }: Tally, user: string | undefined): boolean {
+  return "prefix" in of || of.user === user;
+}
+
+/** Returns why the tally may not grow by so much. What does not grow may stay above its limit. */
+export function excessOf({ limit, keys, bytes }: Tally, growth: Readonly<Amount>): LimitExcess | undefined {
+  const { keysMax = Infinity, bytesMax = Infinity } = limit.values;
+  if (growth.keys > 0 && keys + growth.keys > keysMax) return { code: "keysLimit", used: keys, max: keysMax, of: limit.of };
+  if (growth.bytes > 0 && bytes + growth.bytes > bytesMax)
+    return { code: "bytesLimit", used: bytes, max: bytesMax, of: limit.of };
+  return undefined;
+}
+
+export function grow(amount: Amount, keys: number, bytes: number): void {
+  amount.keys += keys;
+  amount.bytes += bytes;
+}
+
+function boundsData({ values }: AccountLimit): boolean {
+  return values.keysMax !== undefined || values.bytesMax !== undefined;
+}
+
+function intervalsOf({ spans }: Tally): KeyInterval[] {
+  return spans.map(intervalOfSpan);
+}
