@@ -18,12 +18,18 @@ export interface LoadResult {
 
 /** If there are more calls than this, only the latencies of the first ones count. */
 const SAMPLES_MAX = 4_000_000;
+/**
+ * Each load uses the memory of the one before. A new buffer of this size would start a full garbage
+ * collection, and its time would count as that of the calls.
+ */
+let spareSamples: Float64Array | undefined;
 
 export async function runLoad(
   options: { readonly clients: number; readonly seconds: number },
   operation: (client: number, count: number) => Promise<unknown>,
 ): Promise<LoadResult> {
-  const samples = new Float64Array(SAMPLES_MAX);
+  const samples = spareSamples ?? new Float64Array(SAMPLES_MAX);
+  spareSamples = undefined;
   let operations = 0;
   let failures = 0;
   const cpu = process.cpuUsage();
@@ -49,6 +55,7 @@ export async function runLoad(
   const { user, system } = process.cpuUsage(cpu);
   const sorted = samples.subarray(0, Math.min(operations, SAMPLES_MAX)).sort();
   const at = (share: number): number => (sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0) * 1000;
+  spareSamples = samples;
   return { operations, seconds, p50Us: at(0.5), p99Us: at(0.99), maxUs: at(1), cpuUs: user + system, failures };
 }
 
