@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import zlib from "node:zlib";
 import fc from "fast-check";
-import { crc32 } from "./checksum.ts";
+import { crc32, crc32Between } from "./checksum.ts";
 
 function bitwise(bytes: Uint8Array): number {
   let crc = 0xffff_ffff;
@@ -21,6 +22,17 @@ test("crc32 equals the bit-by-bit definition, whether the bytes come in one piec
     fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(100), (bytes, at) => {
       assert.equal(crc32(bytes), bitwise(bytes));
       assert.equal(crc32(bytes.subarray(at), crc32(bytes.subarray(0, at))), bitwise(bytes));
+    }),
+  );
+});
+
+test("the checksum of a part of a view is the one that zlib gives for those bytes", () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ minLength: 3, maxLength: 600, size: "max" }), fc.nat(), fc.nat(), (all, one, other) => {
+      const bytes = all.subarray(3);
+      const [from, to] = [one % (bytes.length + 1), other % (bytes.length + 1)].sort((a, b) => a - b) as [number, number];
+      const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+      assert.equal(crc32Between(view, from, to), zlib.crc32(bytes.subarray(from, to)));
     }),
   );
 });

@@ -5,8 +5,8 @@
 
 const TABLES = makeTables();
 
-function makeTables(): Uint32Array {
-  const tables = new Uint32Array(8 * 256);
+function makeTables(): Int32Array {
+  const tables = new Int32Array(8 * 256);
   for (let byte = 0; byte < 256; byte++) {
     let crc = byte;
     for (let bit = 0; bit < 8; bit++) crc = (crc & 1) === 1 ? (crc >>> 1) ^ 0xedb88320 : crc >>> 1;
@@ -24,21 +24,27 @@ function makeTables(): Uint32Array {
  * pieces before it as `crc`.
  */
 export function crc32(bytes: Uint8Array, crc = 0): number {
+  return crc32Between(new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.byteLength, crc);
+}
+
+/** Does the same for the bytes of a view from `from` up to `to`. It makes no object. */
+export function crc32Between(view: DataView, from: number, to: number, crc = 0): number {
   const tables = TABLES;
   let value = ~crc;
-  let at = 0;
-  for (const end = bytes.length - 7; at < end; at += 8) {
-    value ^= bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);
+  let at = from;
+  for (; at + 8 <= to; at += 8) {
+    value ^= view.getInt32(at, true);
+    const next = view.getInt32(at + 4, true);
     value =
       tables[1792 + (value & 255)]! ^
       tables[1536 + ((value >>> 8) & 255)]! ^
       tables[1280 + ((value >>> 16) & 255)]! ^
       tables[1024 + (value >>> 24)]! ^
-      tables[768 + bytes[at + 4]!]! ^
-      tables[512 + bytes[at + 5]!]! ^
-      tables[256 + bytes[at + 6]!]! ^
-      tables[bytes[at + 7]!]!;
+      tables[768 + (next & 255)]! ^
+      tables[512 + ((next >>> 8) & 255)]! ^
+      tables[256 + ((next >>> 16) & 255)]! ^
+      tables[next >>> 24]!;
   }
-  for (; at < bytes.length; at++) value = (value >>> 8) ^ tables[(value ^ bytes[at]!) & 255]!;
+  for (; at < to; at++) value = (value >>> 8) ^ tables[(value ^ view.getUint8(at)) & 255]!;
   return ~value >>> 0;
 }

@@ -80,6 +80,8 @@ class Chunk {
 class NumberKeys {
   count = 0;
   chunks: Chunk[] = [];
+  /** The chunk that is tried first, because keys that follow each other are often neighbours. */
+  #lastFound = 0;
 
   /**
    * Returns true if the key comes after all others. This is common, because most keys are written
@@ -95,6 +97,8 @@ class NumberKeys {
   /** Returns the position of the chunk that holds the key, or in which it would be. */
   chunkOf(high: number, low: number): number {
     const { chunks } = this;
+    const near = chunks[this.#lastFound];
+    if (near !== undefined && near.count > 0 && near.high[0]! < high && high < near.high[near.count - 1]!) return this.#lastFound;
     let from = 0;
     let to = chunks.length;
     while (from < to) {
@@ -104,7 +108,8 @@ class NumberKeys {
       if (first < high || (first === high && chunk.low[0]! <= low)) from = middle + 1;
       else to = middle;
     }
-    return Math.max(0, from - 1);
+    this.#lastFound = Math.max(0, from - 1);
+    return this.#lastFound;
   }
 }
 

@@ -160,7 +160,7 @@ export class SegmentStore {
     const view = new DataView(part.buffer, part.byteOffset, part.byteLength);
     const problem = readRecords(part, {
       put: (keyAt, keyBytes, at, end) => {
-        view.setUint32(at + LOG_RECORD_HEADER_BYTES, putChecksum(part, at, end), true);
+        view.setUint32(at + LOG_RECORD_HEADER_BYTES, putChecksum(view, at, end), true);
         pending.put(part, keyAt, keyBytes, place + at, end - at);
       },
       delete: (keyAt, keyBytes) => pending.delete(part, keyAt, keyBytes),

@@ -10,6 +10,7 @@
  *   delete   u8 length of the key | key
  */
 import { crc32 } from "node:zlib";
+import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";
 
@@ -43,6 +44,8 @@ const PART_MEMORY_BYTES_MAX: number = 2 * 1024 * 1024;
 const PART_MEMORY_BYTES_MIN = 4096;
 /** The bytes that a put takes in addition to its key and value. */
 export const PUT_OVERHEAD_BYTES: number = LOG_RECORD_HEADER_BYTES + 5;
+/** Up to this length, a call of zlib takes longer than computing the same checksum here. */
+const SHORT_PUT_BYTES_MAX = 512;
 
 /** Describes a part of a batch. */
 export interface Part {
@@ -119,8 +122,10 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
  * Returns the checksum of a put. Each put contains its own, so that it can be read and verified
  * alone. The record goes from `at` to `end`, with its header.
  */
-export function putChecksum(bytes: Uint8Array, at: number, end: number): number {
-  return crc32(bytes.subarray(at + LOG_RECORD_HEADER_BYTES + 4, end));
+export function putChecksum(view: DataView, at: number, end: number): number {
+  const from = at + LOG_RECORD_HEADER_BYTES + 4;
+  if (end - from <= SHORT_PUT_BYTES_MAX) return crc32Between(view, from, end);
+  return crc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
 }
 
 /**
@@ -132,7 +137,7 @@ export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonl
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   if (view.getUint32(0, true) !== record.byteLength - LOG_RECORD_HEADER_BYTES || view.getUint32(4, true) !== RECORD_PUT)
     return undefined;
-  if (view.getUint32(LOG_RECORD_HEADER_BYTES, true) !== putChecksum(record, 0, record.byteLength)) return undefined;
+  if (view.getUint32(LOG_RECORD_HEADER_BYTES, true) !== putChecksum(view, 0, record.byteLength)) return undefined;
   const valueAt = PUT_OVERHEAD_BYTES + record[PUT_OVERHEAD_BYTES - 1]!;
   return { key: record.subarray(PUT_OVERHEAD_BYTES, valueAt), value: record.subarray(valueAt) };
 }
