@@ -4,6 +4,11 @@ import { getHeapStatistics } from "node:v8";
 
 /** The usual size of the young generation. */
 const YOUNG_BYTES = 48 << 20;
+/**
+ * A write leaves more garbage in buffers than in the heap. V8 marks the whole heap when about 8 MB
+ * of buffers have piled up. A young generation of this size is collected before that.
+ */
+const NODE_YOUNG_MB_MAX = 6;
 /** The memory that Node.js, the code and the threads take before there are any data. */
 const PROGRAM_BYTES = 96 << 20;
 
@@ -28,13 +33,12 @@ function memoryLimit(): number {
 }
 
 /**
- * Returns limits for the heap of a further thread. V8 lets the young generation of each thread fill
- * 48 MB with garbage. If the process may use less than 1 GiB, the thread gets only a 96th of that.
- * For example, that is 3 MB of 300 MB.
+ * Returns limits for the heap of a node's thread. Its young generation has a 96th of the memory that
+ * the process may use, for example 3 MB of 300 MB, and at most NODE_YOUNG_MB_MAX.
  */
-export function threadHeapLimits(): { readonly maxYoungGenerationSizeMb?: number } {
+export function threadHeapLimits(): { readonly maxYoungGenerationSizeMb: number } {
   const mb = memoryLimit() / 2 ** 20;
-  return mb < 1_024 ? { maxYoungGenerationSizeMb: Math.max(2, Math.floor(mb / 96)) } : {};
+  return { maxYoungGenerationSizeMb: Math.min(NODE_YOUNG_MB_MAX, Math.max(2, Math.floor(mb / 96))) };
 }
 
 /**

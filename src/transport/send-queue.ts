@@ -10,12 +10,13 @@
  * parts are given to the socket without a copy, in slices.
  */
 import type { Socket } from "node:net";
-import { nextTick } from "node:process";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
 
 /** The lanes in the order in which they are emptied. */
 const ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
+const SETTLED = Promise.resolve();
 const PART_COPIED_MAX = 2048;
+const NOTHING = new Uint8Array(0);
 const PIECE_BYTES_MAX = 16 << 10;
 /** The bound for frames of the link itself. It has room for a ping or a pong. */
 const CONTROL_BYTES_MAX = 1024;
@@ -165,8 +166,8 @@ export class PeerSendQueue {
     if (this.#flushing || !this.#flowing || this.#closed) return;
     this.#flushing = true;
     // The frames leave after the code that is running now. So everything that one turn sends to a
-    // peer becomes one write.
-    nextTick(this.#flush);
+    // peer becomes one write. A promise costs less than process.nextTick().
+    void SETTLED.then(this.#flush);
   }
 
   readonly #flush = (): void => {
@@ -186,7 +187,7 @@ export class PeerSendQueue {
      * The piece in which small parts are gathered. The bytes from `from` to `to` are not in
      * `pieces` yet.
      */
-    let piece: Uint8Array = Buffer.alloc(0);
+    let piece: Uint8Array = NOTHING;
     let from = 0;
     let to = 0;
     let bytes = 0;

@@ -212,14 +212,14 @@ test("a leader keeps in memory the entries that a member lacks, and only a few t
   write(60);
   for (const letter of "ABC") {
     const { raft } = cluster.member(letter);
-    assert.ok(raft.commitIndex >= 60 && raft.entriesInMemoryBytes <= 4 << 20, `${raft.entriesInMemoryBytes} bytes of ${letter}`);
+    assert.ok(raft.commitIndex >= 60 && raft.entriesInMemoryBytes <= 1 << 20, `${raft.entriesInMemoryBytes} bytes of ${letter}`);
   }
   write(60, involving("C"));
   assert.ok(a.raft.entriesInMemoryBytes > 6_000_000, `${a.raft.entriesInMemoryBytes} bytes`);
-  assert.ok(cluster.member("B").raft.entriesInMemoryBytes <= 4 << 20);
+  assert.ok(cluster.member("B").raft.entriesInMemoryBytes <= 1 << 20);
 });
 
-test("a member that is alone in its configuration keeps fewer applied entries in memory than one of several", () => {
+test("a leader keeps up to 1 MiB of applied entries in memory, whether it is alone or one of several", () => {
   const value = "x".repeat(100_000);
   for (const letters of ["A", "ABC"]) {
     const cluster = new TestCluster({ letters });
@@ -231,7 +231,8 @@ test("a member that is alone in its configuration keeps fewer applied entries in
     }
     a.apply();
     assert.equal(a.raft.commitIndex, a.raft.lastIndex);
-    assert.equal(a.raft.entriesInMemoryBytes <= 1 << 20, letters === "A", `${a.raft.entriesInMemoryBytes} bytes of ${letters}`);
+    const bytes = a.raft.entriesInMemoryBytes;
+    assert.ok(bytes > 900_000 && bytes <= 1 << 20, `${bytes} bytes of ${letters}`);
   }
 });
 

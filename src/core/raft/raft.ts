@@ -66,11 +66,10 @@ export type { AddressChange, ConfigurationChange } from "./membership.ts";
 /**
  * The bytes of applied entries that stay in memory even if no other member is known to need them.
  * A member that becomes leader, or gains a follower, can then send recent entries without reading
- * the disk.
+ * the disk. With a higher bound, the entries would outlive the young generation of the heap. Then
+ * only a full collection would free them.
  */
-const MATCHED_ENTRIES_BYTES_MAX = 4 << 20;
-/** The same bound for a member that is alone in its configuration. */
-const ALONE_ENTRIES_BYTES_MAX = 1 << 20;
+const MATCHED_ENTRIES_BYTES_MAX = 1 << 20;
 
 /** The Raft algorithm of one member. README.md shows how to use it. */
 export class Raft {
@@ -512,8 +511,7 @@ export class Raft {
     // least.
     let matched = state.appliedIndex;
     for (const progress of state.progress.values()) matched = Math.min(matched, progress.matchIndex);
-    const isAlone = state.configuration.members.length === 1;
-    state.log.release(matched, Math.min(bytesMax, isAlone ? ALONE_ENTRIES_BYTES_MAX : MATCHED_ENTRIES_BYTES_MAX));
+    state.log.release(matched, Math.min(bytesMax, MATCHED_ENTRIES_BYTES_MAX));
   }
 
   /** Notes that the log on disk begins behind this index. */
