@@ -39,7 +39,7 @@ const scripts = {
  */
 const rareModules = ["./dist/client/opening/recover.js", "./dist/node/threads/inline-port.js", "./dist/cli/certificates/x509.js"];
 /** A script loads these at their first use. A server without TLS and without names needs none. */
-const rareImports = /^(?:node:(?:child_process|dns|dns\/promises|https|tls)|\.\.\/.*)$/;
+const rareImports = /^(?:node:(?:child_process|dns|dns\/promises|fs\/promises|https|tls)|\.\.\/.*)$/;
 
 /** The modules that programs can import. package.json names the same ones. */
 const entries = {
@@ -182,12 +182,8 @@ function prepareScripts(root, common, buildSync) {
     const run = `require("./prepared-script.cjs").runPreparedScript(require("node:path").dirname(__dirname), "${name}");\n`;
     writeFileSync(path.join(directory, `${name}.cjs`), run);
   }
-  buildSync({
-    ...common,
-    entryPoints: ["dist/cli/serving/prepared-script.js"],
-    outfile: "dist/serve/prepared-script.cjs",
-    format: "cjs",
-  });
+  const runner = buildSync({ ...common, entryPoints: ["dist/cli/serving/prepared-script.js"], format: "cjs", write: false });
+  writeFileSync(path.join(directory, "prepared-script.cjs"), withLazyImports(runner.outputFiles[0].text));
   const start = 'import { createRequire } from "node:module";\ncreateRequire(import.meta.url)("./serve/program.cjs");\n';
   writeFileSync(path.join(root, "dist/serve.mjs"), start);
 }

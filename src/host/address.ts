@@ -2,7 +2,7 @@
  * Addresses of the form "host:port", paths of sockets in the file system, and the question which
  * hosts only this machine can reach.
  */
-import { isIP, isIPv6 } from "node:net";
+import { isIP, isIPv4, isIPv6 } from "node:net";
 
 /** A host and a port. */
 export interface Address {
@@ -33,7 +33,10 @@ export function parseAddress(text: string): Address | undefined {
 
 /** Writes an address in the form that parseAddress() reads. */
 export function formatAddress(address: Address): string {
-  return isIPv6(address.host) ? `[${address.host}]:${address.port}` : `${address.host}:${address.port}`;
+  // The first call of isIPv6() compiles a pattern for 10 ms, in each thread.
+  return address.host.includes(":") && isIPv6(address.host)
+    ? `[${address.host}]:${address.port}`
+    : `${address.host}:${address.port}`;
 }
 
 /** A socket in the file system, which only this machine can reach. */
@@ -119,7 +122,7 @@ function isLoopbackV6(host: string): boolean {
 
 function isHostName(host: string): boolean {
   if (host.length === 0 || host.length > HOST_LENGTH_MAX) return false;
-  if (isIP(host) === 4) return true;
+  if (isIPv4(host)) return true;
   const labels = host.replace(/\.$/, "").split(".");
   // A name of only digits and dots is an IPv4 address with an error.
   return labels.every((label) => LABEL.test(label)) && !/^[\d.]+$/.test(host);

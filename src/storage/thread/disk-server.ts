@@ -24,6 +24,9 @@ import { diskError, isNoSpace } from "../storage-failure.ts";
 import { DiskStores } from "../records/disk-stores.ts";
 import type { RecordStore } from "../records/record-store.ts";
 
+/** An opening reports its progress after this many bytes. Each report wakes the node's thread. */
+const REPORT_BYTES = 4 << 20;
+
 export interface DiskServerOptions {
   /**
    * Makes the numbers in segments and the names of files. They are not secret, but a caller must
@@ -328,7 +331,7 @@ export class DiskServer {
   }
 
   #report(bytes: number, bytesMax: number): void {
-    if (bytes - this.#reported < FILL_SLICE_BYTES && bytes < bytesMax) return;
+    if (bytes - this.#reported < REPORT_BYTES && bytes < bytesMax) return;
     this.#reported = bytes < bytesMax ? bytes : 0;
     this.#options.onProgress?.({ bytes, bytesMax });
   }
