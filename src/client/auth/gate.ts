@@ -143,6 +143,9 @@ export class Gate {
   hold(caller: Caller, needs: readonly Need[], end: (error: EngineError) => void): () => void {
     const hold = { caller, needs, end };
     this.#holds.add(hold);
+    // A call that allows() has let pass was never seen by admit().
+    if (caller.isAlwaysJudged === true) this.#hasAlwaysJudged = true;
+    this.#refresh();
     // The accounts may have changed since the call was admitted.
     if (judge(this.accounts, caller, needs) !== undefined) this.#noteChange();
     return () => void this.#holds.delete(hold);

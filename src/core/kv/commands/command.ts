@@ -2,7 +2,7 @@
  * Commands, packed one behind another as the payload of a batch. Each command has its own header
  * and gets its own result. A batch is not atomic.
  *
- *   u32 length of the whole command | u8 op | u8 flags | u16 0
+ *   u32 length of the whole command | u8 op | u8 flags | u16 0 or MUST_BE_JUDGED
  *   u32 keyBytes | u32 valueBytes | u32 expectedBytes
  *   [f64 ttlMs] [u32 lease, high word | u32 lease, low word]  each if its flag is set
  *   key | value | expected
@@ -15,7 +15,7 @@
  * different data.
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
-import { featureLevelOf } from "../../levels.ts";
+import { ACCOUNTS_LEVEL, featureLevelOf } from "../../levels.ts";
 import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
 import { packAccountChange, type AccountChange } from "../accounts/account-change.ts";
@@ -70,6 +70,12 @@ export const FLAG_NO_END = 16;
 export const FLAG_IGNORE_VALUE = 32;
 /** Put: the key keeps its lease, if it has one. */
 export const FLAG_IGNORE_LEASE = 64;
+
+/**
+ * Marks the commands of engine.as(). Below feature level 2 members ignore callers, and would apply
+ * such a command as the application's. Members of all versions refuse it there for this mark.
+ */
+const MUST_BE_JUDGED = 1;
 
 export const COMMAND_HEADER_BYTES = 20;
 /** The length of the numbers in the value of an OP_NO_SPACE. */
@@ -248,6 +254,7 @@ export class CommandBatch {
   /** Says who has called for the last command. All other commands are the application's. */
   calledBy(caller: Caller): void {
     (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);
+    if (caller.isAlwaysJudged === true) this.#view.setUint16(this.#end - this.#shape.length + 6, MUST_BE_JUDGED, true);
   }
 
   /** Removes the command that was just added. It must have no caller yet. */
@@ -526,7 +533,7 @@ export class CommandReader implements Shape {
     const word = view.getUint32(at + 4, true);
     this.op = word & 0xff;
     this.flags = (word >>> 8) & 0xff;
-    if (word >>> 16 !== 0) return "unsupported";
+    if (word >>> 16 > (this.#featureLevel >= ACCOUNTS_LEVEL ? MUST_BE_JUDGED : 0)) return "unsupported";
     this.keyBytes = view.getUint32(at + 8, true);
     this.valueBytes = view.getUint32(at + 12, true);
     this.expectedBytes = view.getUint32(at + 16, true);

@@ -51,7 +51,8 @@ export class CommandJudging {
     this.denial = judge(accounts, caller, needs);
     if (this.denial !== undefined || !needs.some(isOfLease) || judge(accounts, caller, NEEDS_ADMIN) === undefined) return;
     this.#caller = caller;
-    this.#leases = needs.filter(isOfLease);
+    // A lease that is named many times is judged once.
+    this.#leases = [...new Map(needs.filter(isOfLease).map((need) => [need.id, need])).values()];
     this.#at = 0;
     this.#denied = command.op === OP_LEASE_RENEW ? new Set() : undefined;
     this.deniedLeases = this.#denied ?? NONE_DENIED;
