@@ -9,8 +9,9 @@ import type { RefusalCode } from "../refusals.ts";
 import { isPasswordHash, type AccountChange } from "./account-change.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
-import { compareGrants, isGrant, KeyCover, type Grant } from "./grants.ts";
 import { AccountLimits } from "./account-limits.ts";
+import { compareGrants, isGrant, type Grant } from "./grants.ts";
+import { KeyCover } from "./key-cover.ts";
 
 /** The name of the first administrator, and of the role that makes one. The role need not exist. */
 export const ROOT = "root";
@@ -29,14 +30,25 @@ export interface UserAccount {
 }
 
 /** A role. A change makes a new object. */
-export interface RoleAccount {
+export class RoleAccount {
   readonly name: string;
-  /** They are sorted by their keys. */
-  readonly grants: readonly Grant[];
   readonly read: KeyCover;
   readonly write: KeyCover;
   /** The role as it stands in a snapshot. */
   readonly text: string;
+
+  /** The grants must be sorted. */
+  constructor(name: string, grants: readonly Grant[]) {
+    this.name = name;
+    this.read = new KeyCover(grants, "read");
+    this.write = grants.every(([access]) => access === "readwrite") ? this.read : new KeyCover(grants, "write");
+    this.text = asciiJson({ role: name, grants });
+  }
+
+  /** They are sorted by their keys. Each use parses them, because they would double the memory. */
+  get grants(): readonly Grant[] {
+    return (JSON.parse(this.text) as { readonly grants: readonly Grant[] }).grants;
+  }
 }
 
 export class Accounts {
@@ -135,8 +147,9 @@ export class Accounts {
       case "grantPermission":
         return this.#setRole(role.name, [...role.grants, change.grant]);
       case "revokePermission": {
-        const left = role.grants.filter(([, key, end]) => key !== change.key || end !== change.end);
-        return left.length === role.grants.length ? "permissionNotFound" : this.#setRole(role.name, left);
+        const { grants } = role;
+        const left = grants.filter(([, key, end]) => key !== change.key || end !== change.end);
+        return left.length === grants.length ? "permissionNotFound" : this.#setRole(role.name, left);
       }
       default:
         this.#remove(this.#roles, role);
@@ -166,8 +179,7 @@ export class Accounts {
       .toSorted(compareGrants)
       .filter((grant, at, sorted) => at + 1 === sorted.length || compareGrants(grant, sorted[at + 1]!) !== 0);
     if (grants.length > ROLE_GRANTS_MAX) return "accountsFull";
-    const covers = { read: new KeyCover(grants, "read"), write: new KeyCover(grants, "write") };
-    return this.#set(this.#roles, ROLES_MAX, { name, grants, ...covers, text: asciiJson({ role: name, grants }) });
+    return this.#set(this.#roles, ROLES_MAX, new RoleAccount(name, grants));
   }
 
   #set<T extends UserAccount | RoleAccount>(all: Map<string, T>, countMax: number, account: T): RefusalCode | undefined {
@@ -203,7 +215,9 @@ export class Accounts {
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;
       return isListOf(roles, USER_ROLES_MAX, isAccountName) && !this.#setUser({ name: user, passwordHash: hash, since, roles });
     }
-    if (!isCount(revision) || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1) return false;
+    // Accounts at revision 1 have no texts, so they would be missing in the next snapshot.
+    if (!isCount(revision) || revision < 2 || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1)
+      return false;
     Object.assign(this, { revision, isEnabled, tokensFrom });
     return true;
   }

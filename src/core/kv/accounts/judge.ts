@@ -2,11 +2,10 @@
  * Decides whether a caller may do what it asks for. Every way in ends here: a request is first
  * translated into what it needs, and judge() compares that with the accounts.
  */
-import type { KeyInterval } from "../../bytes.ts";
+import { compareBytes, type KeyInterval } from "../../bytes.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { ROOT, type Accounts } from "./accounts.ts";
 import type { Caller } from "./caller.ts";
-import { boundsOf } from "./grants.ts";
 
 /** One thing that a request needs. A request that needs nothing is open without a login. */
 export type Need =
@@ -38,6 +37,8 @@ export function refusalOfDenial(denial: Denial): RefusalCode {
 
 const NO_USER: Denial = { code: "noUser" };
 const TOKEN_IS_BAD: Denial = { code: "badToken" };
+/** No key is empty, so this is the first one. */
+const FIRST_KEY = Uint8Array.of(0);
 const NO_ROLES: readonly string[] = [];
 
 /** Tells whether judge() could refuse this caller anything. */
@@ -53,8 +54,12 @@ export function judge(accounts: Accounts, caller: Caller, needs: readonly Need[]
   if (revision !== undefined && (user === undefined || revision < user.since || revision < accounts.tokensFrom))
     return TOKEN_IS_BAD;
   if (name === "" && caller.roles === undefined) return needs.length === 0 ? undefined : NO_USER;
-  const roles = caller.roles ?? user?.roles ?? NO_ROLES;
-  if (caller.withoutRoot !== true && roles.includes(ROOT)) return undefined;
+  let roles = caller.roles ?? user?.roles ?? NO_ROLES;
+  if (roles.includes(ROOT)) {
+    if (caller.withoutRoot !== true) return undefined;
+    // A role of that name may exist, and have permissions.
+    roles = roles.filter((role) => role !== ROOT);
+  }
   for (const need of needs) {
     if (!isMet(accounts, need, roles, user?.name)) return { code: "denied", need };
   }
@@ -93,14 +98,19 @@ function coversKey(accounts: Accounts, roles: readonly string[], access: "read" 
  * interval is denied, as in etcd.
  */
 function coversInterval(accounts: Accounts, roles: readonly string[], access: "read" | "write", interval: KeyInterval): boolean {
-  const [start, end] = boundsOf(interval);
-  if (start >= end) return false;
+  const { end } = interval;
+  const isAtEnd = (key: Uint8Array): boolean => end !== undefined && compareBytes(key, end) >= 0;
+  let reached = interval.start.length === 0 ? FIRST_KEY : interval.start;
+  if (isAtEnd(reached)) return false;
   // Each round passes the end of at least one permission, so their number bounds the rounds.
-  for (let reached = start, before = ""; reached !== before;) {
+  for (let before; reached !== before;) {
     before = reached;
     for (const name of roles) {
-      reached = accounts.role(name)?.[access].reach(reached) ?? reached;
-      if (reached >= end) return true;
+      const role = accounts.role(name);
+      const next: Uint8Array | undefined =
+        role === undefined ? reached : (access === "read" ? role.read : role.write).reach(reached);
+      if (next === undefined || (next !== reached && isAtEnd(next))) return true;
+      reached = next;
     }
   }
   return false;

@@ -6,7 +6,8 @@
 import { mapKey, type KeyInterval } from "../../bytes.ts";
 import { intervalOfPrefix, type AccountLimit } from "../accounts/account-limits.ts";
 import { ROOT, type Accounts } from "../accounts/accounts.ts";
-import { intervalOfSpan, joinSpans, KeyCover, type Span } from "../accounts/grants.ts";
+import { intervalOfSpan, joinSpans, type Span } from "../accounts/grants.ts";
+import { KeyCover } from "../accounts/key-cover.ts";
 import type { LimitExcess } from "../refusals.ts";
 import { IntervalIndex } from "../table/interval-index.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";

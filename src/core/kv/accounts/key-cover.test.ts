@@ -1,0 +1,29 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import { bytesOfMapKey, mapKey } from "../../bytes.ts";
+import { compareGrants, isGrant, type Grant } from "./grants.ts";
+import { KeyCover } from "./key-cover.ts";
+
+test("long keys with a shared prefix and equal heads are covered as their grants say", () => {
+  const tail = fc.array(fc.constantFrom("\0", "\u00FF", "\0\0\0\0", "abcd"), { maxLength: 4 }).map((parts) => parts.join(""));
+  const key = fc.tuple(fc.constantFrom("pre", "pre", "pre", "pre", "pre", "pr", "q"), tail).map((parts) => parts.join(""));
+  const grant = fc.tuple(fc.constant("read"), key, fc.oneof(key, key, fc.constantFrom("", "", "\0")));
+  fc.assert(
+    fc.property(fc.array(grant, { maxLength: 6 }), fc.array(key, { minLength: 10 }), (drawn, keys) => {
+      const grants: readonly Grant[] = drawn.filter((each) => isGrant(each)).toSorted(compareGrants);
+      const cover = new KeyCover(grants, "read");
+      const isCovered = (one: string): boolean =>
+        grants.some(([, from, end]) => (end === "" ? one === from : one >= from && (end === "\0" || one < end)));
+      // A gap can begin only at one of these keys.
+      const edges = grants.flatMap(([, from, end]) => [from, `${from}\0`, end]);
+      for (const one of [...keys, ...edges]) {
+        assert.equal(cover.has(bytesOfMapKey(one)), isCovered(one));
+        const reached = cover.reach(bytesOfMapKey(one));
+        const [gap] = [one, ...edges].filter((edge) => edge >= one && !isCovered(edge)).toSorted();
+        assert.equal(reached && mapKey(reached), gap);
+      }
+    }),
+    { numRuns: 2_000, seed: 1 },
+  );
+});
