@@ -14,8 +14,10 @@ import path from "node:path";
 import { parseArgs } from "node:util";
 import type { Leadership } from "#process-cluster";
 import { comparisons } from "./against.ts";
+import { measureAuth } from "./auth.ts";
 import { measureConnect } from "./connect.ts";
 import { measureIncrements, measureViewReads } from "./data.ts";
+import { measureDecisions } from "./decisions.ts";
 import { startEngine, type Mode } from "./engine.ts";
 import { startFloor, type Floor } from "./floor.ts";
 import { measureHop } from "./hop-floor.ts";
@@ -482,6 +484,8 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
   increment: () => measureIncrements(setting),
   view: () => measureViewReads(setting),
   connect: () => measureConnect(setting),
+  auth: () => measureAuth(setting),
+  decisions: () => measureDecisions(setting),
   logins: () => measureLogins(setting),
   steady: steadyWrites,
   deletion: bigDeletion,

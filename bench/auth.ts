@@ -1,0 +1,120 @@
+/**
+ * Measures what auth costs puts and gets over gRPC. Two servers get the same load in alternating
+ * slices. One has auth off. The other has it on, and each call has a signed token.
+ */
+import { generateKeyPairSync } from "node:crypto";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { Servers } from "#servers";
+import { WireClient, type Ending } from "#wire";
+import type { Setting } from "./interruptions.ts";
+import { keyIndex, runLoad } from "./load.ts";
+import { median, round, summarize } from "./report.ts";
+import { VALUE_BYTES } from "./work.ts";
+
+const AUTH = "etcdserverpb.Auth";
+const KV = "etcdserverpb.KV";
+const CALLERS = 100;
+const PASSWORD = "correct horse";
+const VALUE = Buffer.alloc(VALUE_BYTES, 1);
+/** Each caller has ten keys under a prefix of its own. */
+const KEYS = Array.from({ length: CALLERS }, (_, caller) =>
+  Array.from({ length: 10 }, (_, i) => Buffer.from(`/app/${caller}/${i}`)),
+);
+/** One user has a few connections. Each of many users has its own. */
+const CROWDS = [
+  { name: "one user", connections: 10, userOf: () => "shared" },
+  { name: "100 users", connections: CALLERS, userOf: (caller: number) => `user-${caller}` },
+];
+
+interface Side {
+  readonly pid: number;
+  readonly clients: readonly WireClient[];
+  /** The options of each user's calls. There are none while auth is off. */
+  readonly logins: Map<string, { readonly headers: readonly string[] }>;
+}
+
+interface Slice {
+  readonly perSecond: number;
+  readonly serverUs: number;
+  readonly clientUs: number;
+}
+
+export async function measureAuth({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
+  const endings: (() => unknown)[] = [];
+  const context = { after: (end: () => unknown) => void endings.unshift(end) };
+  try {
+    const [off, on] = [await startSide(context, directoryPrefix), await startSide(context, directoryPrefix)];
+    await enableAuth(on);
+    print(`\nAuth on, with tokens signed by RS256, beside auth off: ${CALLERS} callers over gRPC, one durable server each`);
+    for (const crowd of CROWDS) {
+      for (const call of ["put", "get"] as const) {
+        for (const side of [off, on]) await slice(side, crowd, call, quick ? 1 : 4);
+        const pairs: { readonly off: Slice; readonly on: Slice }[] = [];
+        const next = (side: Side): Promise<Slice> => slice(side, crowd, call, 0.5);
+        while (pairs.length < (quick ? 4 : 20))
+          pairs.push({ off: await next(off), on: await next(on) }, { on: await next(on), off: await next(off) });
+        for (const side of ["off", "on"] as const) {
+          const of = (figure: keyof Slice): string => round(median(pairs.map((pair) => pair[side][figure])));
+          const costs = `of a processor ${of("serverUs")} us in the server and ${of("clientUs")} us in the client`;
+          print(`  ${call}, ${crowd.name}, auth ${side}: ${of("perSecond")} per second, ${costs}`);
+        }
+        const shares = pairs.map((pair) => (100 * pair.on.perSecond) / pair.off.perSecond);
+        goals.push(summarize(`${call} with auth on, ${crowd.name}`, shares, { unit: "% of off", required: 95, bound: "least" }));
+      }
+    }
+  } finally {
+    for (const end of endings) await end();
+  }
+}
+
+async function startSide(context: Ending, directoryPrefix: string): Promise<Side> {
+  const keyFile = `${directoryPrefix}token.key`;
+  const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2_048 });
+  if (!existsSync(keyFile)) writeFileSync(keyFile, privateKey.export({ type: "pkcs8", format: "pem" }), { mode: 0o600 });
+  const flags = () => ["--bcrypt-cost", "4", "--auth-token", `jwt,sign-method=RS256,priv-key=${keyFile},ttl=1h`];
+  const servers = await Servers.start(context, "ours", 1, { directoryPrefix, flags });
+  const clients = Array.from({ length: CALLERS }, () => new WireClient(context, servers.addresses[0]!));
+  return { pid: servers.programs()[0]!.child.pid!, clients, logins: new Map() };
+}
+
+/** None of the callers is root. Each user has a role for its own prefix. */
+async function enableAuth({ clients: [client], logins }: Side): Promise<void> {
+  const prefixes = new Map([["shared", "/app"], ...KEYS.map((_, caller) => [`user-${caller}`, `/app/${caller}`] as const)]);
+  for (const [name, prefix] of prefixes) {
+    const perm = { permType: 2, key: Buffer.from(`${prefix}/`), range_end: Buffer.from(`${prefix}0`) };
+    await client!.call(AUTH, "RoleAdd", { name });
+    await client!.call(AUTH, "RoleGrantPermission", { name, perm });
+  }
+  for (const name of ["root", ...prefixes.keys()]) {
+    await client!.call(AUTH, "UserAdd", { name, password: PASSWORD });
+    await client!.call(AUTH, "UserGrantRole", { user: name, role: name });
+  }
+  await client!.call(AUTH, "AuthEnable", {});
+  for (const name of prefixes.keys()) {
+    const { token } = await client!.call(AUTH, "Authenticate", { name, password: PASSWORD });
+    logins.set(name, { headers: ["token", token] });
+  }
+}
+
+async function slice(side: Side, crowd: (typeof CROWDS)[number], call: "put" | "get", seconds: number): Promise<Slice> {
+  const options = KEYS.map((_, caller) => side.logins.get(crowd.userOf(caller)) ?? {});
+  const before = processorUs(side.pid);
+  const result = await runLoad({ clients: CALLERS, seconds }, (caller, count) => {
+    const client = side.clients[caller % crowd.connections]!;
+    const key = KEYS[caller]![keyIndex(caller, count, 10)]!;
+    return call === "put"
+      ? client.call(KV, "Put", { key, value: VALUE }, options[caller])
+      : client.call(KV, "Range", { key }, options[caller]);
+  });
+  const { failures, operations, cpuUs } = result;
+  if (failures > 0) throw new Error("calls have failed, so their cost means nothing");
+  const serverUs = (processorUs(side.pid) - before) / operations;
+  return { perSecond: operations / result.seconds, serverUs, clientUs: cpuUs / operations };
+}
+
+/** Returns the processor time of all threads of a process, in steps of 10 ms. Only Linux tells it. */
+function processorUs(pid: number): number {
+  if (process.platform !== "linux") return Number.NaN;
+  const fields = readFileSync(`/proc/${pid}/stat`, "latin1").split(") ").at(-1)!.split(" ");
+  return (Number(fields[11]) + Number(fields[12])) * 10_000;
+}
