@@ -6,6 +6,7 @@
 import type { SimRandom } from "./simulated/sim-random.ts";
 import type { LeasePromises } from "./checkers/lease-history.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
+import type { RightsPlan } from "./workloads/rights-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 
@@ -114,6 +115,8 @@ export interface SwarmPlan {
   readonly turnRecordsMax: number;
   /** With small pages, scans are read in many pages. */
   readonly scanPageBytes: number;
+  /** Users get rights and lose them. Undefined means that there are no users. */
+  readonly rights: RightsPlan | undefined;
 }
 
 /** Fixes some parts of the plan. Planted faults need that, and people who want a closer look. */
@@ -148,7 +151,10 @@ const WEIGHTS: Readonly<Record<FaultKind, number>> = {
   fullMajority: 0.5,
 };
 
-export function drawPlan(random: SimRandom, profile: SwarmProfile = {}): SwarmPlan {
+/** So many of the seeds without a profile have users. The seeds of regressions.ts are not among them. */
+const RIGHTS_SHARE = 0.25;
+
+export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
   const faults: Partial<Record<FaultKind, number>> = {};
   for (const kind of FAULT_KINDS) {
     // Every kind is drawn in the same way. So a new kind does not change what is drawn for the
@@ -236,12 +242,17 @@ export function drawPlan(random: SimRandom, profile: SwarmProfile = {}): SwarmPl
     removesMembers: false,
     replaceAfterMs: undefined,
     dataCheckMs: undefined,
+    // Users would change what each seed of a profile does, and planted bugs rely on those seeds.
+    rights:
+      profile === undefined && random.split("users").fraction() > 1 - RIGHTS_SHARE
+        ? { changeEveryMs: 400, thinkMs: 40, enablesAuth: random.chance(0.5), remoteShare: 0, watchEndsMsMax: undefined }
+        : undefined,
   };
   return {
     ...plan,
     ...profile,
-    workload: { ...plan.workload, ...profile.workload },
-    leases: { ...plan.leases, ...profile.leases },
-    transactions: { ...plan.transactions, ...profile.transactions },
+    workload: { ...plan.workload, ...profile?.workload },
+    leases: { ...plan.leases, ...profile?.leases },
+    transactions: { ...plan.transactions, ...profile?.transactions },
   };
 }

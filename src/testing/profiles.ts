@@ -2,8 +2,10 @@
  * Named parts of plans. Each makes the simulation concentrate on something. A planted fault names
  * the profile that finds it soon.
  */
+import { STALE_MS_MAX } from "../client/auth/gate.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
 import type { NetworkPlan, SwarmProfile } from "./fault-plan.ts";
+import type { RightsPlan } from "./workloads/rights-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 
@@ -363,6 +365,37 @@ export const FOUNDINGS: SwarmProfile = { ...SHORT, isEarly: true, faults: { wipe
 /** A stranger answers at the address of a member that is down, and refuses the others. */
 export const STRANGERS: SwarmProfile = { ...SHORT, faults: { stranger: 2, isolateLeader: 1 } };
 
+const USERS: RightsPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
+
+/** Users get rights and lose them, while members are cut off, stop, restart and get snapshots. */
+export const RIGHTS: SwarmProfile = {
+  ...SHORT,
+  faultEveryMs: 400,
+  faultMsMax: 1_200,
+  snapshotLogBytesMin: 8 << 10,
+  segmentBytes: 8 << 10,
+  faults: { partition: 2, isolateLeader: 2, oneWay: 1, crash: 1, crashLeader: 1, kill: 1, pause: 1, suspend: 1, slowDisk: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 50 },
+  rights: USERS,
+};
+
+/** All members hear from a majority, so a watch must end within a second of its right. */
+export const CALM_RIGHTS: SwarmProfile = { ...RIGHTS, faultsMs: 2_000, faults: {}, rights: { ...USERS, watchEndsMsMax: 1_000 } };
+
+/** Members are cut off for longer than they may serve users. Auth is off, which must not matter. */
+export const STALE_RIGHTS: SwarmProfile = {
+  ...RIGHTS,
+  faultsMs: 30_000,
+  electionTimeoutMs: 1_000,
+  heartbeatMs: 100,
+  faultEveryMs: 6_000,
+  faultMsMax: 60_000,
+  faults: { isolateLeader: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
+  // A member asks for a majority once a second, and each question may take a second.
+  rights: { changeEveryMs: 1_000, thinkMs: 150, enablesAuth: false, remoteShare: 0, watchEndsMsMax: STALE_MS_MAX + 2_000 },
+};
+
 /** All profiles by name, for the command line. */
 export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   watches: WATCHES,
@@ -395,4 +428,7 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   increments: INCREMENTS,
   pasts: PASTS,
   stale: STALE,
+  rights: RIGHTS,
+  calmRights: CALM_RIGHTS,
+  staleRights: STALE_RIGHTS,
 };

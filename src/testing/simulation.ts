@@ -10,6 +10,8 @@ import { LEASE_PREFIX, LeaseHistory } from "./checkers/lease-history.ts";
 import { LeaseWorkload } from "./workloads/lease-workload.ts";
 import { checkKeys } from "./checkers/key-linearizability.ts";
 import { checkLinearizability } from "./checkers/linearizability.ts";
+import { RIGHTS_PREFIX } from "./checkers/rights-checker.ts";
+import { RightsWorkload } from "./workloads/rights-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
@@ -55,8 +57,8 @@ const HEAL_ELECTION_TIMEOUTS = 30;
 const HEAL_MS_MIN = 20_000;
 const STEP_MS = 50;
 const CROSS_CHECK_STEPS = 20_000;
-/** Keys that end by themselves, and keys that transactions write. */
-const SKIPPED: readonly string[] = [TTL_PREFIX, LEASE_PREFIX, TXN_PREFIX];
+/** Keys that end by themselves, and keys that transactions and users write. */
+const SKIPPED: readonly string[] = [TTL_PREFIX, LEASE_PREFIX, TXN_PREFIX, RIGHTS_PREFIX];
 
 /**
  * Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever else the tested code has
@@ -83,6 +85,7 @@ class Simulation {
   readonly #leases: LeaseWorkload;
   readonly #leaseHistory: LeaseHistory;
   readonly #transactions: TxnWorkload;
+  readonly #rights: RightsWorkload | undefined;
   readonly #nemesis: Nemesis;
   readonly #operator: Operator;
   readonly #removals: Removals;
@@ -142,6 +145,9 @@ class Simulation {
       clockDrift: plan.clockDrift,
       revision: () => model.revision,
     });
+    this.#rights =
+      plan.rights &&
+      new RightsWorkload({ cluster: this.#cluster, workload: this.#workload, plan: plan.rights, clockDrift: plan.clockDrift });
     model.now = () => scheduler.now;
     observer!.history.rules = {
       ms: plan.historyMs,
@@ -166,6 +172,7 @@ class Simulation {
       this.#workload.attach(beside);
       this.#leases.attach(beside);
       this.#transactions.attach(beside);
+      this.#rights?.attach(node, engine);
     };
   }
 
@@ -194,6 +201,7 @@ class Simulation {
     for (const node of nodes.slice(founders.length))
       scheduler.after(this.#cluster.random.below(this.#plan.faultsMs), () => this.#cluster.start(node));
     this.#nemesis.begin();
+    this.#rights?.begin();
     if (this.#plan.operatorEveryMs !== undefined) this.#operator.begin(this.#plan.operatorEveryMs);
     if (this.#plan.removesMembers) this.#removals.begin();
     await scheduler.advance(this.#plan.faultsMs);
@@ -214,6 +222,7 @@ class Simulation {
         ...this.#nemesis.counts,
         ...this.#operator.counts,
         ...this.#removals.counts,
+        ...this.#rights?.counts,
         lost: counts.lost,
         duplicated: counts.duplicated,
         reordered: counts.reordered,
@@ -300,6 +309,7 @@ class Simulation {
     const { model } = this.#cluster.observer ?? {};
     if (model === undefined) return;
     for (const node of this.#cluster.nodes) this.#checkDamaged(node);
+    this.#rights?.check();
     checkLinearizability(this.#workload.operations, model);
     if (this.#plan.isAnswered) this.#checkAnswered();
     this.#checkCompacted();

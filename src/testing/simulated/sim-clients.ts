@@ -15,7 +15,7 @@ import { noEndpoint, type Dial } from "../../remote/routing/link.ts";
 import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
-import { ANONYMOUS } from "../../core/kv/accounts/caller.ts";
+import { ANONYMOUS, type Caller } from "../../core/kv/accounts/caller.ts";
 
 /** Lost bytes are sent again after this time, as TCP does it. */
 const RESEND_MS = 200;
@@ -34,14 +34,17 @@ export class SimClients {
   readonly #random: SimRandom;
   /** For each member's process, the functions that break its open streams. */
   readonly #streams = new WeakMap<SimProcess, Set<() => void>>();
+  readonly #announces: boolean;
 
-  constructor(cluster: SimCluster) {
+  /** Without `announces`, members do not tell their addresses, so that somebody else can choose them. */
+  constructor(cluster: SimCluster, { announces = true }: { readonly announces?: boolean } = {}) {
+    this.#announces = announces;
     this.#cluster = cluster;
     this.#random = cluster.random.split("clients");
   }
 
-  /** Settles as connect() does. All nodes are the client's endpoints. */
-  async connect(options: Omit<ConnectOptions, "endpoints">): Promise<Client> {
+  /** Settles as connect() does. All nodes are the client's endpoints, and take it for `caller`. */
+  async connect(options: Omit<ConnectOptions, "endpoints">, caller: Caller = ANONYMOUS): Promise<Client> {
     const { nodes, scheduler } = this.#cluster;
     const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(urlOf) });
     if (settings.protocol === "etcd")
@@ -56,7 +59,7 @@ export class SimClients {
     const dial: Dial = (address, attempt) => {
       const node = nodes.find((each) => urlOf(each) === address);
       if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpoint("nobody listens there"));
-      return openOwnLink((listener) => this.#open(process, node, listener), attempt);
+      return openOwnLink((listener) => this.#open(process, node, listener, caller), attempt);
     };
     return openRemoteClient(settings, { clock: process.clock, random: this.#random.split(name), dial, close: () => {} });
   }
@@ -68,10 +71,10 @@ export class SimClients {
     const streams = new Set<() => void>();
     this.#streams.set(process, streams);
     process.onKill(() => streams.forEach((hangUp) => hangUp()));
-    internalsOf(engine)!.addresses.add([urlOf(node)]);
+    if (this.#announces) internalsOf(engine)!.addresses.add([urlOf(node)]);
   }
 
-  #open(client: SimProcess, node: SimNode, listener: CallStreamListener): CallStream {
+  #open(client: SimProcess, node: SimNode, listener: CallStreamListener, caller: Caller): CallStream {
     this.serve(node);
     const member = node.process!;
     const streams = this.#streams.get(member)!;
@@ -85,7 +88,7 @@ export class SimClients {
     const hangUp = (): void => toClient(onEnd);
     const served = new ServedStream({
       engine: internalsOf(node.engine!)!,
-      caller: ANONYMOUS,
+      caller,
       room: new AnswerRoom(CALLS_BYTES_MAX),
       messageBytesMax: MESSAGE_BYTES_MAX,
       end: hangUp,

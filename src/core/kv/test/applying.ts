@@ -1,8 +1,8 @@
 /** Applies commands to a machine, as a member does with the entries of its log. */
-import { BATCH_PREFIX_BYTES } from "../../batch.ts";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../levels.ts";
 import { CommandBatch } from "../commands/command.ts";
-import { KvMachine, type KvMachineOptions } from "../machine/machine.ts";
+import { KvMachine, type KvMachineOptions, type MachineEntry } from "../machine/machine.ts";
 import { ResultReader } from "../results/result.ts";
 import { createTable } from "../table/packed-table.ts";
 
@@ -27,11 +27,17 @@ export function newMachine(options: Omit<KvMachineOptions, "table"> = {}): KvMac
   return new KvMachine({ ...options, table: createTable({ hashSeed: { low: 1, high: 2 } }) });
 }
 
-/** Begins the next entry, and leaves the steps to the caller. */
-export function begin(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): void {
+/** Returns the machine's next entry. */
+export function entryOf(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): MachineEntry {
   const { record, count } = typeof what === "function" ? batchOf(what) : what;
   const commands = record.subarray(BATCH_PREFIX_BYTES);
-  machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs, featureLevel: FEATURE_LEVEL, commands, count }, true);
+  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  return { index: machine.appliedIndex + 1, term: 1, clockMs, featureLevel: FEATURE_LEVEL, commands, count, callers };
+}
+
+/** Begins the next entry, and leaves the steps to the caller. */
+export function begin(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): void {
+  machine.begin(entryOf(machine, what, clockMs), true);
 }
 
 /** Applies one entry, in slices of this many records, and returns the results of its commands. */

@@ -1,0 +1,138 @@
+/**
+ * A second version of users, roles and decisions, as simple as it can be. It shares no code with the
+ * real one. It knows no intervals: a request lists every key that it touches, out of a small universe.
+ */
+import type { AccountChange } from "../../../core/kv/accounts/account-change.ts";
+import type { Grant } from "../../../core/kv/accounts/grants.ts";
+
+/** The lowest and the highest byte, and the two between which the keys of a lock lie. */
+const BYTES = ["\0", "/", "0", "\u00FF"];
+const longer = (keys: readonly string[]): string[] => keys.flatMap((key) => BYTES.map((byte) => key + byte));
+
+/** Permissions and requests name only these keys. Each character is one byte. */
+export const NAMED_KEYS: readonly string[] = [...BYTES, ...longer(BYTES)];
+/**
+ * A gap between permissions begins at a named key, or at that key with a zero byte behind it. So if
+ * all of these keys in an interval are allowed, then all keys of any length in it are.
+ */
+export const UNIVERSE: readonly string[] = [...NAMED_KEYS, ...longer(longer(BYTES))];
+
+export type Verdict = "allowed" | "noUser" | "badToken" | "denied";
+
+/** One thing that a request asks for. Asking for no key at all is denied, as in etcd. */
+export type Wish =
+  | { readonly access: "read" | "write"; readonly keys: readonly string[] }
+  | { readonly access: "user" | "admin" }
+  | { readonly access: "self" | "role"; readonly name: string };
+
+/** A token is good until somebody says that it is not. */
+export interface SimpleToken {
+  isGood: boolean;
+}
+
+export interface SimpleCaller {
+  readonly user: string;
+  readonly token?: SimpleToken | undefined;
+  readonly roles?: readonly string[] | undefined;
+  readonly withoutRoot?: boolean | undefined;
+  readonly isAlwaysJudged?: boolean | undefined;
+}
+
+export class SimpleAccounts {
+  isEnabled = false;
+  readonly #users = new Map<string, { roles: string[]; token: SimpleToken }>();
+  readonly #roles = new Map<string, Grant[]>();
+
+  /** Returns the token that a login would get now, or undefined if there is no such user. */
+  logIn(user: string): SimpleToken | undefined {
+    return this.#users.get(user)?.token;
+  }
+
+  grantsOf(role: string): readonly Grant[] {
+    return this.#roles.get(role) ?? [];
+  }
+
+  /** A change that the rules forbid changes nothing. */
+  apply(change: AccountChange): void {
+    const user = "user" in change ? this.#users.get(change.user) : undefined;
+    const grants = "role" in change ? this.#roles.get(change.role) : undefined;
+    const isGrantable = (role: string): boolean => role === "root" || this.#roles.has(role);
+    const keepsRoot = (...names: string[]): boolean => this.isEnabled && names.every((name) => name === "root");
+    const without = (key: string, end: string): Grant[] => grants!.filter((grant) => grant[1] !== key || grant[2] !== end);
+    switch (change.kind) {
+      case "enable":
+        this.isEnabled ||= this.#users.get("root")?.roles.includes("root") === true;
+        break;
+      case "disable":
+        if (this.isEnabled) this.#users.forEach(endToken);
+        this.isEnabled = false;
+        break;
+      case "addUser":
+        if (!user && change.roles.every(isGrantable))
+          this.#users.set(change.user, { roles: [...change.roles], token: { isGood: true } });
+        break;
+      case "changePassword":
+        if (user) endToken(user);
+        break;
+      case "deleteUser":
+        if (!user || keepsRoot(change.user)) break;
+        endToken(user);
+        this.#users.delete(change.user);
+        break;
+      case "grantRole":
+        if (user && isGrantable(change.role)) user.roles.push(change.role);
+        break;
+      case "revokeRole":
+        if (user && !keepsRoot(change.user, change.role)) user.roles = user.roles.filter((role) => role !== change.role);
+        break;
+      case "addRole":
+        if (grants) break;
+        this.#roles.set(change.role, []);
+        for (const grant of change.grants) this.apply({ kind: "grantPermission", role: change.role, grant });
+        break;
+      case "deleteRole":
+        if (!grants || keepsRoot(change.role)) break;
+        this.#roles.delete(change.role);
+        for (const each of this.#users.values()) each.roles = each.roles.filter((role) => role !== change.role);
+        break;
+      case "grantPermission":
+        if (grants) this.#roles.set(change.role, [...without(change.grant[1], change.grant[2]), change.grant]);
+        break;
+      case "revokePermission":
+        if (grants) this.#roles.set(change.role, without(change.key, change.end));
+        break;
+      case "logIn":
+        break;
+    }
+  }
+
+  decide(caller: SimpleCaller, wishes: readonly Wish[]): Verdict {
+    if (!this.isEnabled && caller.isAlwaysJudged !== true) return "allowed";
+    if (caller.token?.isGood === false) return "badToken";
+    if (caller.user === "" && caller.roles === undefined) return wishes.length > 0 ? "noUser" : "allowed";
+    const account = caller.roles === undefined ? this.#users.get(caller.user) : undefined;
+    const roles = (caller.roles ?? account?.roles ?? []).filter((role) => role !== "root" || caller.withoutRoot !== true);
+    if (roles.includes("root")) return "allowed";
+    const isMet = (wish: Wish): boolean => {
+      if ("name" in wish)
+        return wish.access === "role" ? roles.includes(wish.name) : account !== undefined && wish.name === caller.user;
+      if (!("keys" in wish)) return wish.access === "user";
+      const allows = (key: string): boolean =>
+        roles.some((role) =>
+          this.grantsOf(role).some(([access, from, end]) => access.includes(wish.access) && isIn(key, from, end)),
+        );
+      return wish.keys.length > 0 && wish.keys.every(allows);
+    };
+    return wishes.every(isMet) ? "allowed" : "denied";
+  }
+}
+
+function endToken(user: { token: SimpleToken }): void {
+  user.token.isGood = false;
+  user.token = { isGood: true };
+}
+
+/** Tells whether the key is among those that etcd's `key` and `range_end` name. */
+export function isIn(key: string, from: string, end: string): boolean {
+  return end === "" ? key === from : key >= from && (end === "\0" || key < end);
+}

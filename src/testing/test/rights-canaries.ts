@@ -1,0 +1,108 @@
+/** Planted bugs in how users are judged. */
+import { CALM_RIGHTS, RIGHTS, STALE_RIGHTS } from "../profiles.ts";
+import type { Canary } from "./canaries.ts";
+import type { Edit } from "./canary-bundle.ts";
+
+const gate = (find: string, replace: string): Edit => ({ file: "client/auth/gate.ts", find, replace });
+const userCalls = (find: string, replace: string): Edit => ({ file: "client/auth/user-calls.ts", find, replace });
+
+export const RIGHTS_CANARIES: readonly Canary[] = [
+  {
+    name: "the branch of a transaction that is not taken is not judged",
+    edits: [
+      { file: "core/kv/commands/command-needs.ts", find: "for (const op of txn.failure) addNeeds(op, needs);", replace: "" },
+    ],
+    profile: CALM_RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a watch outlives its right",
+    edits: [gate("if (!HARMLESS.has(change.kind)) this.#noteChange();", "")],
+    profile: CALM_RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a watch outlives a right whose revocation has come in a snapshot",
+    edits: [gate("this.#doubt ??= news.doubt;\n      this.#noteChange();", "this.#doubt ??= news.doubt;")],
+    profile: { ...RIGHTS, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a decision is kept after a role has changed",
+    edits: [
+      {
+        file: "core/kv/accounts/judge.ts",
+        find: "if (!isMet(accounts, need, roles, user?.name)) return",
+        replace: `const met = user === undefined ? new Set() : (user.met ??= new Set());
+          const text = need.kind + String(need.where?.start ?? need.where);
+          if (met.has(text) || (isMet(accounts, need, roles, user?.name) && met.add(text))) continue;
+          return`,
+      },
+    ],
+    profile: CALM_RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a write is judged only at the door",
+    edits: [
+      {
+        file: "core/kv/commands/command.ts",
+        find: "calledBy(caller: Caller): void {",
+        replace: `last() {
+            const reader = new CommandReader();
+            reader.open(this.#buffer.subarray(this.#end - this.#shape.length, this.#end), 2);
+            reader.next();
+            return reader;
+          }
+          calledBy(caller: Caller): void {`,
+      },
+      userCalls(
+        "export class UserCalls",
+        'import { needsOfCommand } from "../../core/kv/commands/command-needs.ts";\nexport class UserCalls',
+      ),
+      userCalls(
+        "return this.#calls.writes(timeoutMs, isUrgent);",
+        "return (this.batch = this.#calls.writes(timeoutMs, isUrgent));",
+      ),
+      userCalls(
+        "this.#calls.wrote(waiter, this.caller);",
+        "this.#calls.wrote(waiter, this.allows(needsOfCommand(this.batch.last())) ? undefined : this.caller);",
+      ),
+    ],
+    profile: RIGHTS,
+    seedsMax: 10,
+  },
+  {
+    name: "a read is judged only at the door",
+    edits: [
+      userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
+      userCalls("if (denied === undefined) return answer;", "return answer;"),
+    ],
+    profile: RIGHTS,
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a member denies a right of which it has not heard yet",
+    edits: [
+      gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
+    ],
+    profile: RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a member without a majority keeps serving reads",
+    edits: [gate("this.#ageMs() <= STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
+    profile: STALE_RIGHTS,
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a member without a majority keeps its watches open",
+    edits: [gate("if (leftMs() <= 0) this.#endHolds(", "if (false) this.#endHolds(")],
+    profile: STALE_RIGHTS,
+    firstSeed: 3,
+    seedsMax: 10,
+  },
+];
