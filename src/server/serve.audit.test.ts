@@ -6,10 +6,14 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 import { startServer, temporaryDirectory } from "../cli/test/processes.ts";
 import { hashPassword } from "../client/auth/passwords.ts";
+import { UserCalls } from "../client/auth/user-calls.ts";
+import { internalsOf } from "../client/opening/engine-internals.ts";
+import { createCaller } from "../core/kv/accounts/caller.ts";
+import { CommandBatch } from "../core/kv/commands/command.ts";
 import { connect, Engine } from "../index.ts";
 import { freePorts } from "../host/node-free-ports.ts";
 import { startWithUsers, tokenOf } from "./test/http-users.ts";
-import { bytes, WireClient } from "./test/wire.ts";
+import { bytes, startServed, WireClient } from "./test/wire.ts";
 
 const [KV, AUTH] = ["etcdserverpb.KV", "etcdserverpb.Auth"] as const;
 const SOON = { timeout: 60_000 };
@@ -82,6 +86,23 @@ test("Each change and each denial has one line, whichever way it has come in", S
     "ann@net Authenticate ok",
     ...steps.flatMap(([, ...lines]) => lines),
   ]);
+});
+
+test("A change of the members has a line, and so has a write whose caller does not wait for it", SOON, async (context) => {
+  const to = path.join(temporaryDirectory(context), "audit");
+  const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
+  const { engine, client } = await startServed(context, {}, { peer, audit: { to } });
+  const request = { peerURLs: ["http://127.0.0.1:1"], isLearner: true };
+  const { member } = await client.call("etcdserverpb.Cluster", "MemberAdd", request);
+  // The server does the same with the writes of a connect() whose stream ends.
+  const { context: own, gate } = internalsOf(engine)!;
+  const calls = new UserCalls(own, gate, createCaller({ user: "ann" }));
+  const batch = new CommandBatch();
+  batch.put(bytes("a"), bytes("1"));
+  const write = { kind: "write", record: batch.finish(), commands: 1, timeoutMs: 5_000 } as const;
+  calls.cancel(calls.ask(5_000, (call) => ({ ...write, call }), true).call);
+  await engine.close();
+  assert.deepEqual(linesOf(readFileSync(to, "utf8")), [`@net MemberAdd ${member!.ID} 127.0.0.1:1 ok`, "ann@ Put a unknown"]);
 });
 
 test("An audit log that cannot be made is refused before the node starts", async (context) => {
