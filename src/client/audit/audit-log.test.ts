@@ -28,11 +28,22 @@ function opened(context: TestContext, options: Partial<AuditOptions> = {}) {
   return { file, warnings, log };
 }
 
-function parsed(text: string): any[] {
+/** The fields of a line that the tests look at. */
+interface Line {
+  readonly time: string;
+  readonly user: string;
+  readonly keys: readonly [{ readonly key: string }];
+  readonly moreKeys?: number;
+  readonly revision?: number;
+  readonly outcome?: string;
+  readonly droppedLines?: number;
+}
+
+function parsed(text: string): Line[] {
   return text.split("\n").flatMap((line) => (line === "" ? [] : [JSON.parse(line)]));
 }
 
-function linesIn(file: string): any[] {
+function linesIn(file: string): Line[] {
   return fs.existsSync(file) ? parsed(fs.readFileSync(file, "utf8")) : [];
 }
 
@@ -43,10 +54,13 @@ async function until(isDone: () => boolean): Promise<void> {
 test("A line has the whole call, and long keys, long lists and long names are cut", async (context) => {
   const { log, file } = opened(context);
   log.record(put('a\n"b', { revision: 7 }));
-  const keys = [{ key: Uint8Array.of(255), end: Buffer.alloc(1 << 20, "z") }, ...Array(99).fill({ key: Buffer.from("k") })];
+  const keys = [
+    { key: Uint8Array.of(255), end: Buffer.alloc(1 << 20, "z") },
+    ...Array.from({ length: 99 }, () => ({ key: Buffer.from("k") })),
+  ];
   log.record(put("", { keys, user: "u".repeat(10_000), outcome: "denied", code: "PERMISSION_DENIED" }));
   await log.close(5_000);
-  const [{ time, ...first }, second] = linesIn(file);
+  const [{ time, ...first }, second] = linesIn(file) as [Line, Line];
   assert.ok(Math.abs(Date.parse(time) - Date.now()) < 60_000);
   const call = { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: 'a\n"b' }], revision: 7, outcome: "ok" };
   assert.deepEqual(first, { member: "n1", ...call });
@@ -118,7 +132,7 @@ test("A flood of refusals is counted, and pushes out no change, also from anothe
   const refusals = lines.filter(({ outcome }) => outcome === "unauthenticated").length;
   // The flood may reach into a next second.
   assert.ok(refusals >= 10 && refusals <= 20, String(refusals));
-  assert.deepEqual([lines.at(-2).keys[0].key, lines.at(-1).droppedLines], ["change", 1_000 - refusals]);
+  assert.deepEqual([lines.at(-2)!.keys[0].key, lines.at(-1)!.droppedLines], ["change", 1_000 - refusals]);
 });
 
 test("On a full disk lines wait up to the bound, and the rest is told when there is room again", LINUX, async (context) => {
@@ -131,8 +145,8 @@ test("On a full disk lines wait up to the bound, and the rest is told when there
   await until(() => linesIn(file).at(-1)?.droppedLines !== undefined);
   const lines = linesIn(file);
   assert.ok(fs.statSync(file).size < 66_000);
-  assert.equal(lines.length - 1 + lines.at(-1).droppedLines, 2_000);
-  assert.equal(log.droppedLines, lines.at(-1).droppedLines);
+  assert.equal(lines.length - 1 + lines.at(-1)!.droppedLines!, 2_000);
+  assert.equal(log.droppedLines, lines.at(-1)!.droppedLines);
   assert.match(warnings[1]!, /has dropped lines/);
 });
 

@@ -233,8 +233,10 @@ export class GatewayCall implements AsyncIterable<unknown> {
     const failure = asRpcError(error);
     if (!this.#hasBegun) {
       this.#finish();
-      // As in etcd, the error of a stream is nested even if it is the only line.
-      this.#call.respond(httpStatusOf(failure.code), JSON_TYPE, `{"error":${errorJson(failure)}}`);
+      // As in etcd, the error of a stream is nested even if it is the only line, unless the request
+      // cannot be read.
+      const body = error instanceof MalformedMessage ? errorJson(failure) : `{"error":${errorJson(failure)}}`;
+      this.#call.respond(httpStatusOf(failure.code), JSON_TYPE, body);
       return;
     }
     this.#line({ error: JSON.parse(errorJson(failure)) });

@@ -192,12 +192,11 @@ export async function watchKeys({ client }: Backend, { call, context }: Admitted
       if (cancellation !== undefined) break;
       if (!call.write(eventsOf(batch))) await call.drained();
     }
-    if (cancellation !== undefined) throw cancellation;
   } catch (error) {
-    call.write(`event: error\ndata: ${json(errorBodyOf(cancellation ?? error))}\n\n`);
-  } finally {
-    call.end();
+    cancellation ??= error as Error;
   }
+  if (cancellation !== undefined) call.write(`event: error\ndata: ${json(errorBodyOf(cancellation))}\n\n`);
+  call.end();
 }
 
 /**
