@@ -11,10 +11,13 @@ const KEYS_MAX = 16;
 export const AUDIT_KEY_BYTES_MAX = 256;
 const NAME_LENGTH_MAX = 256;
 
-/** A key, or with `end` the keys from `key` up to it. An end of one zero byte means no end. */
+/**
+ * A key, or with `end` the keys from `key` up to it. An end of one zero byte means no end. Both have
+ * one character for each byte.
+ */
 export interface AuditKey {
-  readonly key: Uint8Array;
-  readonly end?: Uint8Array | undefined;
+  readonly key: string;
+  readonly end?: string | undefined;
 }
 
 /** One call. */
@@ -34,43 +37,50 @@ export interface AuditEvent {
   readonly code?: string | undefined;
 }
 
-/** Returns the line of an event, with its newline. `head` is the result of lineHeadOf(). */
-export function lineOf(head: object, event: AuditEvent): string {
+/**
+ * Returns the line of an event, with its newline. `head` is the result of lineHeadOf(). The text is
+ * joined by hand, because JSON.stringify() of a whole object takes several times as long.
+ */
+export function lineOf(head: string, event: AuditEvent): string {
   const { user, address, operation, keys = [], about, revision, outcome, code } = event;
-  const line = {
-    ...head,
-    user: user?.slice(0, NAME_LENGTH_MAX),
-    address,
-    operation,
-    keys: keys.length === 0 ? undefined : keys.slice(0, KEYS_MAX).map(shownKey),
-    moreKeys: keys.length > KEYS_MAX ? keys.length - KEYS_MAX : undefined,
-    about: about && Object.fromEntries(Object.entries(about).map(([name, text]) => [name, text.slice(0, NAME_LENGTH_MAX)])),
-    revision,
-    outcome,
-    code,
-  };
-  return `${JSON.stringify(line)}\n`;
+  let line = head + textField("user", user) + textField("address", address) + textField("operation", operation);
+  if (keys.length > 0) line += `,"keys":[${keys.slice(0, KEYS_MAX).map(shownKey).join(",")}]`;
+  if (keys.length > KEYS_MAX) line += `,"moreKeys":${keys.length - KEYS_MAX}`;
+  if (about !== undefined) {
+    const fields = Object.entries(about).map(([name, text]) => textField(name, text));
+    line += `,"about":{${fields.join("").slice(1)}}`;
+  }
+  if (revision !== undefined) line += `,"revision":${revision}`;
+  return `${line},"outcome":"${outcome}"${textField("code", code)}}\n`;
 }
 
-/** Returns the fields with which every line begins. */
-export function lineHeadOf(wallMs: number, member: string): object {
-  return { time: dateOf(wallMs).toISOString(), member };
+/** Returns the text with which every line begins: its brace, its time and its member. */
+export function lineHeadOf(wallMs: number, member: string): string {
+  return `{"time":"${dateOf(wallMs).toISOString()}"${textField("member", member)}`;
 }
 
-function shownKey({ key, end }: AuditKey): object {
+/** Returns a field with a comma before it. `name` must need no escaping. */
+function textField(name: string, text: string | undefined): string {
+  return text === undefined ? "" : `,"${name}":${JSON.stringify(text.slice(0, NAME_LENGTH_MAX))}`;
+}
+
+function shownKey({ key, end }: AuditKey): string {
   const isCut = key.length > AUDIT_KEY_BYTES_MAX || (end?.length ?? 0) > AUDIT_KEY_BYTES_MAX;
-  return { ...shownPart("key", key), ...(end === undefined ? {} : shownPart("end", end)), ...(isCut ? { cut: true } : {}) };
+  return `{${shownPart("key", key)}${end === undefined ? "" : `,${shownPart("end", end)}`}${isCut ? ',"cut":true' : ""}}`;
 }
 
-function shownPart(name: string, whole: Uint8Array): object {
-  const bytes = whole.subarray(0, AUDIT_KEY_BYTES_MAX);
-  const text = decodeText(bytes);
-  return text === undefined ? { [`${name}Base64`]: Buffer.from(bytes).toString("base64") } : { [name]: text };
+function shownPart(name: string, whole: string): string {
+  const part = whole.slice(0, AUDIT_KEY_BYTES_MAX);
+  const text = /[\x80-\xff]/.test(part) ? decodeText(Buffer.from(part, "latin1")) : part;
+  return text === undefined ? `"${name}Base64":"${btoa(part)}"` : `"${name}":${JSON.stringify(text)}`;
 }
 
 /** Returns a function that tells whether one of the rules leaves an event out. */
 export function createOmission(rules: readonly AuditRule[]): (event: AuditEvent) => boolean {
-  const prepared = rules.map((rule) => ({ ...rule, prefixes: rule.prefixes?.map((prefix) => Buffer.from(prefix)) }));
+  const prepared = rules.map((rule) => ({
+    ...rule,
+    prefixes: rule.prefixes?.map((prefix) => Buffer.from(prefix).toString("latin1")),
+  }));
   return ({ user, operation, outcome, keys = [] }) =>
     prepared.some(
       ({ users, operations, outcomes, prefixes }) =>
@@ -81,10 +91,9 @@ export function createOmission(rules: readonly AuditRule[]): (event: AuditEvent)
     );
 }
 
-function isWithin({ key, end }: AuditKey, prefix: Buffer): boolean {
-  const begins = (bytes: Uint8Array): boolean => prefix.equals(bytes.subarray(0, prefix.length));
-  if (!begins(key)) return false;
-  if (end === undefined || begins(end)) return true;
+function isWithin({ key, end }: AuditKey, prefix: string): boolean {
+  if (!key.startsWith(prefix)) return false;
+  if (end === undefined || end.startsWith(prefix)) return true;
   // The first key behind the prefix is also an end within it. UTF-8 has no byte 255.
-  return end.length === prefix.length && end.every((byte, i) => byte === prefix[i]! + Number(i === end.length - 1));
+  return end === prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
 }

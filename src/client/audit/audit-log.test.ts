@@ -16,7 +16,7 @@ const LINUX = { skip: process.platform === "linux" ? false : "it needs /dev/full
 const clock = createNodeClock();
 
 function put(key: string, more: Partial<AuditEvent> = {}): AuditEvent {
-  return { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: Buffer.from(key) }], outcome: "ok", ...more };
+  return { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key }], outcome: "ok", ...more };
 }
 
 function opened(context: TestContext, options: Partial<AuditOptions> = {}) {
@@ -53,16 +53,13 @@ async function until(isDone: () => boolean): Promise<void> {
 
 test("A line has the whole call, and long keys, long lists and long names are cut", async (context) => {
   const { log, file } = opened(context);
-  log.record(put('a\n"b', { revision: 7 }));
-  const keys = [
-    { key: Uint8Array.of(255), end: Buffer.alloc(1 << 20, "z") },
-    ...Array.from({ length: 99 }, () => ({ key: Buffer.from("k") })),
-  ];
+  log.record(put(Buffer.from('ä\n"b').toString("latin1"), { revision: 7 }));
+  const keys = [{ key: "\xff", end: "z".repeat(1 << 20) }, ...Array.from({ length: 99 }, () => ({ key: "k" }))];
   log.record(put("", { keys, user: "u".repeat(10_000), outcome: "denied", code: "PERMISSION_DENIED" }));
   await log.close(5_000);
   const [{ time, ...first }, second] = linesIn(file) as [Line, Line];
   assert.ok(Math.abs(Date.parse(time) - Date.now()) < 60_000);
-  const call = { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: 'a\n"b' }], revision: 7, outcome: "ok" };
+  const call = { user: "ada", address: "10.0.0.1", operation: "Put", keys: [{ key: 'ä\n"b' }], revision: 7, outcome: "ok" };
   assert.deepEqual(first, { member: "n1", ...call });
   assert.deepEqual(second.keys[0], { keyBase64: "/w==", end: "z".repeat(256), cut: true });
   assert.deepEqual([second.keys.length, second.moreKeys, second.user.length], [16, 84, 256]);
@@ -73,7 +70,7 @@ test("A rule leaves out only lines that match all of it, and no line with a key 
   const { log, file } = opened(context, {
     omit: [{ users: ["ada"], prefixes: ["a/"], outcomes: ["ok"] }, { operations: ["X"] }],
   });
-  const range = (end: string): Partial<AuditEvent> => ({ keys: [{ key: Buffer.from("a/"), end: Buffer.from(end) }] });
+  const range = (end: string): Partial<AuditEvent> => ({ keys: [{ key: "a/", end }] });
   const omitted = [put("a/1"), put("", range("a0")), put("", range("a/z")), put("b", { operation: "X" })];
   const kept = [
     put("a"),
@@ -81,7 +78,7 @@ test("A rule leaves out only lines that match all of it, and no line with a key 
     put("a/1", { user: undefined }),
     put("a/1", { outcome: "denied" }),
     put("", { keys: [] }),
-    put("", { keys: [{ key: Buffer.from("a/1") }, { key: Buffer.from("b") }] }),
+    put("", { keys: [{ key: "a/1" }, { key: "b" }] }),
     ...["a1", "a00", "\0"].map((end) => put("", range(end))),
   ];
   for (const event of omitted) log.record({ ...event, revision: -1 });

@@ -43,6 +43,8 @@ export class AuditLog {
   /** The present second, and how many refusals it has had. */
   #second = 0;
   #refusals = 0;
+  /** The beginning of the lines of one millisecond. */
+  #head = { wallMs: Number.NaN, text: "" };
   #isClosed = false;
 
   constructor(shared: SharedAudit, outlet: AuditOutlet, parts: { readonly clock: Clock; readonly member: string }) {
@@ -63,7 +65,7 @@ export class AuditLog {
     if (this.#isClosed || this.#isOmitted(event)) return;
     this.#timer ??= this.#clock.setTimer(COLLECT_MS, () => this.#handOver());
     const room = this.#roomFor(event);
-    const line = room > 0 ? lineOf(lineHeadOf(this.#clock.wallNow(), this.#member), event) : "";
+    const line = room > 0 ? lineOf(this.#currentHead(), event) : "";
     const bytes = Buffer.byteLength(line);
     if (line === "" || bytes > room) {
       Atomics.add(this.shared.counts, AUDIT_COUNT.droppedLines, 1n);
@@ -71,6 +73,12 @@ export class AuditLog {
       this.#lines += line;
       this.#bytes += bytes;
     }
+  }
+
+  #currentHead(): string {
+    const wallMs = this.#clock.wallNow();
+    if (wallMs !== this.#head.wallMs) this.#head = { wallMs, text: lineHeadOf(wallMs, this.#member) };
+    return this.#head.text;
   }
 
   /** Anybody can cause refusals. So they get only half of the buffer, and leave room for changes. */

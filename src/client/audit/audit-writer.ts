@@ -110,7 +110,7 @@ class AuditWriter implements AuditOutlet {
     if (droppedLines === 0) return;
     this.#told += droppedLines;
     this.#isTelling = true;
-    const line = `${JSON.stringify({ ...lineHeadOf(this.#parts.clock.wallNow(), this.#parts.member), droppedLines })}\n`;
+    const line = `${lineHeadOf(this.#parts.clock.wallNow(), this.#parts.member)},"droppedLines":${droppedLines}}\n`;
     Atomics.add(this.#counts, AUDIT_COUNT.waitingBytes, BigInt(Buffer.byteLength(line)));
     this.#output.add(line);
   }

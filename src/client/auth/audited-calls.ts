@@ -3,7 +3,7 @@
  * way it has come in. So changes are described here, from the bytes of their commands.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
-import { bytesOfMapKey } from "../../core/bytes.ts";
+import { mapKey } from "../../core/bytes.ts";
 import { readAccountChange, type AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { intervalOfPrefix } from "../../core/kv/accounts/account-limits.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
@@ -175,12 +175,14 @@ function describeCall(message: ToNode, needs: readonly Need[]): readonly Describ
   return [{ operation: CLUSTER_NAMES[change.what], about }];
 }
 
+/** This object is used again for each batch. It keeps only the last one in memory. */
+const commandReader = new command.CommandReader();
+
 /** The commands were checked when they were packed or received. */
 function describeCommands(commands: Uint8Array): readonly Described[] {
   const described: Described[] = [];
-  const reader = new command.CommandReader();
-  reader.open(commands, FEATURE_LEVEL);
-  while (reader.next() !== "end") described.push(describeCommand(reader));
+  commandReader.open(commands, FEATURE_LEVEL);
+  while (commandReader.next() !== "end") described.push(describeCommand(commandReader));
   return described;
 }
 
@@ -201,7 +203,8 @@ function describeCommand(reader: command.CommandReader): Described {
   }
   const keys = keysOf(needsOfCommand(reader));
   const about = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : { lease: reader.lease! };
-  return { operation, keys, about, ...(op === command.OP_COMPARE_AND_SWAP ? { written: { success: keys, failure: [] } } : {}) };
+  if (op === command.OP_COMPARE_AND_SWAP) return { operation, keys, about, written: { success: keys, failure: [] } };
+  return { operation, keys, about };
 }
 
 /** Picks fields one by one, so that a hash or a digest cannot get through. */
@@ -222,7 +225,7 @@ function describeChange(change: AccountChange): Described {
   };
   return {
     operation: ACCOUNT_NAMES[change.kind],
-    keys: bounds.map(([key, end]) => ({ key: bytesOfMapKey(key), end: end === "" ? undefined : bytesOfMapKey(end) })),
+    keys: bounds.map(([key, end]) => ({ key, end: end === "" ? undefined : end })),
     about: Object.keys(about).length === 0 ? undefined : about,
     // The login itself is noted by the service that has checked the password.
     isRoutine: change.kind === "logIn",
@@ -246,6 +249,6 @@ function keysOf(needs: readonly Need[]): readonly AuditKey[] {
 }
 
 /** One byte more than a line shows tells that the key was cut. */
-function copyOf(key: Uint8Array): Uint8Array {
-  return new Uint8Array(key.subarray(0, AUDIT_KEY_BYTES_MAX + 1));
+function copyOf(key: Uint8Array): string {
+  return mapKey(key.length > AUDIT_KEY_BYTES_MAX ? key.subarray(0, AUDIT_KEY_BYTES_MAX + 1) : key);
 }
