@@ -65,7 +65,10 @@ export class AccountLimits {
 
   /** Replaces the limits of a user or a prefix. Without any value, it removes them. */
   set(of: LimitSubject, values: LimitValues, since: number): RefusalCode | undefined {
-    if (LIMIT_NAMES.every((name) => values[name] === undefined)) return void this.remove(of);
+    if (LIMIT_NAMES.every((name) => values[name] === undefined)) {
+      this.remove(of);
+      return undefined;
+    }
     let slot = this.get(of)?.slot;
     if (slot === undefined) for (slot = 0; this.#slots.has(slot);) slot++;
     if (slot >= LIMITED_MAX) return "limitsFull";

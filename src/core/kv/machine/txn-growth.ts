@@ -7,7 +7,7 @@ import type { KeyInterval } from "../../bytes.ts";
 import { boundsOf, type Span } from "../accounts/grants.ts";
 import { isOneKey, type TxnPut } from "../commands/txn-command.ts";
 import type { LimitExcess } from "../refusals.ts";
-import { excessOf, grow, holdsFor, SpanWalk, type Amount, type Tally } from "../state/limit-tallies.ts";
+import { excessOf, grow, holdsFor, SpanWalk, type Amount, type LimitTally } from "../state/limit-tallies.ts";
 import type { RevisionedData } from "../state/state.ts";
 
 /** Call put() and delete() for the operations of the path, then step() until `isDone` is true. */
@@ -16,7 +16,7 @@ export class TxnGrowth {
   readonly #data: RevisionedData;
   readonly #user: string | undefined;
   /** From the first step on, it has only the tallies that grow too much. */
-  readonly #growths = new Map<Tally, Amount>();
+  readonly #growths = new Map<LimitTally, Amount>();
   readonly #deleted: (Uint8Array | KeyInterval)[] = [];
   #walk: SpanWalk | undefined = undefined;
 

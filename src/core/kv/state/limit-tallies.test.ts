@@ -224,6 +224,17 @@ test("a transaction may replace the keys of a full prefix, and a key that it del
   assert.equal(run(machine, txnOf([...puts, remove("a1"), remove("a2")])), undefined);
 });
 
+test("a user with many ranges does not count the keys between them", () => {
+  const machine = newMachine();
+  const grants = Array.from({ length: 20 }, (_, at): Grant => ["write", `k${at}`, ""]);
+  run(machine, changing({ kind: "addRole", role: "many", grants }));
+  run(machine, changing({ kind: "addUser", user: "u", hash: undefined, roles: ["many"] }));
+  run(machine, txnOf([put("k1", bytes("")), put("k1 between", bytes(""))]));
+  run(machine, changing({ kind: "setLimits", of: { user: "u" }, values: { keysMax: 2 } }));
+  const codes = ["k2 between", "k2", "k3"].map((name) => run(machine, txnOf([put(name, bytes(""))]), "u")?.code);
+  assert.deepEqual(codes, [undefined, undefined, "keysLimit"]);
+});
+
 test("the keys that a new limit finds are counted in slices, before the next command", () => {
   const machine = newMachine();
   apply(machine, (batch) => {

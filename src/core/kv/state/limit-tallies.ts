@@ -22,7 +22,7 @@ export interface Amount {
   bytes: number;
 }
 
-export interface Tally extends Amount {
+export interface LimitTally extends Amount {
   limit: AccountLimit;
   /** It is false until the keys that were there before are counted. */
   isCounted: boolean;
@@ -63,8 +63,8 @@ export class LimitTallies {
   readonly #accounts: Accounts;
   readonly #table: Table;
   /** The keys of the map are the slots of the limits. */
-  readonly #tallies = new Map<number, Tally>();
-  readonly #index = new IntervalIndex<Set<Tally>>();
+  readonly #tallies = new Map<number, LimitTally>();
+  readonly #index = new IntervalIndex<Set<LimitTally>>();
   #walk: SpanWalk | undefined = undefined;
 
   constructor(accounts: Accounts, table: Table) {
@@ -115,10 +115,10 @@ export class LimitTallies {
   }
 
   /** Returns the tallies that count the key. */
-  of(key: Uint8Array): Tally[] {
-    const sets: Set<Tally>[] = [];
+  of(key: Uint8Array): LimitTally[] {
+    const sets: Set<LimitTally>[] = [];
     this.#index.collect(key, sets);
-    const found: Tally[] = [];
+    const found: LimitTally[] = [];
     for (const set of sets)
       for (const tally of set) if (tally.isExact || tally.covers.some((cover) => cover.has(key))) found.push(tally);
     return found;
@@ -140,7 +140,7 @@ export class LimitTallies {
   }
 
   /** A role gets new covers whenever it changes, so they need not be compared by their keys. */
-  #hasSameKeys({ limit, covers }: Tally): boolean {
+  #hasSameKeys({ limit, covers }: LimitTally): boolean {
     if ("prefix" in limit.of) return true;
     const present = this.#coversOf(limit);
     return present.length === covers.length && present.every((cover, at) => cover === covers[at]);
@@ -162,7 +162,7 @@ export class LimitTallies {
     return spans;
   }
 
-  #remove(tally: Tally): void {
+  #remove(tally: LimitTally): void {
     this.#tallies.delete(tally.limit.slot);
     for (const interval of intervalsOf(tally)) {
       const set = this.#index.get(interval)!;
@@ -173,12 +173,12 @@ export class LimitTallies {
 }
 
 /** Tells whether the limit holds for a write of this user. `user` is undefined if no account writes. */
-export function holdsFor({ limit: { of } }: Tally, user: string | undefined): boolean {
+export function holdsFor({ limit: { of } }: LimitTally, user: string | undefined): boolean {
   return "prefix" in of || of.user === user;
 }
 
 /** Returns why the tally may not grow by so much. What does not grow may stay above its limit. */
-export function excessOf({ limit, keys, bytes }: Tally, growth: Readonly<Amount>): LimitExcess | undefined {
+export function excessOf({ limit, keys, bytes }: LimitTally, growth: Readonly<Amount>): LimitExcess | undefined {
   const { keysMax = Infinity, bytesMax = Infinity } = limit.values;
   if (growth.keys > 0 && keys + growth.keys > keysMax) return { code: "keysLimit", used: keys, max: keysMax, of: limit.of };
   if (growth.bytes > 0 && bytes + growth.bytes > bytesMax)
@@ -195,6 +195,6 @@ function boundsData({ values }: AccountLimit): boolean {
   return values.keysMax !== undefined || values.bytesMax !== undefined;
 }
 
-function intervalsOf({ spans }: Tally): KeyInterval[] {
+function intervalsOf({ spans }: LimitTally): KeyInterval[] {
   return spans.map(intervalOfSpan);
 }
