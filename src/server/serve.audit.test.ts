@@ -72,8 +72,19 @@ test("Each change and each denial has one line, whichever way it has come in", S
     [() => ann.get("z"), "ann@ Range z denied"],
     [() => ann.auth.deleteUser("bob"), "ann@ UserDelete bob denied"],
     [() => ann.cluster.moveLeader(), "ann@ MoveLeader denied"],
+    [
+      () =>
+        fetch(`http://${address}/kv/a/e?watch`, { headers: { authorization: token } }).then(
+          (it) => void it.text().catch(() => {}),
+        ),
+    ],
     [() => engine.put("z", "the application's own")],
-    [() => engine.auth.revokeRole("ann", "team"), "ann@net Watch a/w..a/w\0 denied", "@ UserRevokeRole ann team 8 ok"],
+    [
+      () => engine.auth.revokeRole("ann", "team"),
+      "ann@net Watch a/w..a/w\0 denied",
+      "ann@net Watch a/e denied",
+      "@ UserRevokeRole ann team 8 ok",
+    ],
   ];
   for (const [step] of steps) await step().catch(() => {});
   await engine.close();

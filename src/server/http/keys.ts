@@ -162,7 +162,7 @@ export async function putKey(client: Client, call: HttpCall): Promise<void> {
 }
 
 /** Answers with a stream of events. If the right to read ends, the last event says so. */
-export async function watchKeys({ client }: Backend, { call, context }: Admitted): Promise<void> {
+export async function watchKeys(backend: Backend, { call, context, caller }: Admitted): Promise<void> {
   // A browser that was cut off sends the last revision that it has seen.
   const seen = call.header("last-event-id") ?? "";
   const from = call.query.get("revision");
@@ -173,11 +173,12 @@ export async function watchKeys({ client }: Backend, { call, context }: Admitted
     cancellation = reason;
     stop();
   });
-  if (fromRevision !== undefined) await checkHistory(client, fromRevision);
+  if (fromRevision !== undefined) await checkHistory(backend.client, fromRevision);
   // While another answer of this connection is being sent, the watch would only collect events.
   await call.drained();
   if (cancellation !== undefined) throw cancellation;
-  const watched = client.watch(targetOf(call), {
+  // The caller's own client counts the watch for its limits.
+  const watched = backend.clientOf(caller).watch(targetOf(call), {
     prevKv: call.query.has("prevKv"),
     progressMs: PROGRESS_MS,
     fromRevision,

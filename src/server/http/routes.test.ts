@@ -122,7 +122,10 @@ test("A body has a bound on its requests, and a WebSocket that waits for its tok
 test("A stream of events ends with the reason when its right ends, before any later event", SOON, async (context) => {
   const { address, engine } = await startWithUsers(context);
   const open = (headers: Headers = {}): Promise<Response> => fetch(`http://${address}/kv/a/?prefix&watch`, { headers });
+  await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
   const stream = await open({ authorization: await tokenOf(address, "ann") });
+  const second = await open({ authorization: await tokenOf(address, "ann") });
+  assert.deepEqual([second.status, ((await second.json()) as { readonly code: string }).code], [429, "OVERLOADED"]);
   const events = stream.body!.pipeThrough(new TextDecoderStream()).values();
   await engine.put("a/1", "before");
   let said = "";
