@@ -11,6 +11,7 @@ import { threadHeapLimits } from "../../host/node-memory.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { checkThreadFile, diskThreadFile, nodeThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
+import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { AttachOrder, WorkerStart } from "./worker.ts";
 
 /** Throws INVALID_ARGUMENT where a file of the threads is missing. */
@@ -19,7 +20,10 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
   const diskFile = workerUrl === undefined ? diskThreadFile() : besideWorker(workerUrl);
   checkThreadFile(file);
   if (options.directory !== undefined) checkThreadFile(diskFile);
-  const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href };
+  const mailboxes = { writes: createMailboxMemory(), answers: createMailboxMemory() };
+  const writes = new Mailbox(mailboxes.writes);
+  const answers = new Mailbox(mailboxes.answers);
+  const start: WorkerStart = { version: VERSION, options, diskWorkerUrl: diskFile.href, mailboxes };
   const worker = new Worker(file, {
     workerData: start,
     execArgv: [],
@@ -35,10 +39,13 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
   worker.on("exit", () => gone?.(reason));
   return {
     post: (messages: readonly ToNode[]) => {
-      worker.postMessage(messages, buffersOfCalls(messages));
+      if (writes.putWrite(messages)) worker.postMessage(MAILBOX_FILLED);
+      else worker.postMessage(messages, buffersOfCalls(messages));
     },
     onMessages: (receive) => {
-      worker.on("message", (messages: readonly FromNode[]) => receive(messages));
+      worker.on("message", (message: readonly FromNode[] | typeof MAILBOX_FILLED) =>
+        receive(message === MAILBOX_FILLED ? answers.takeAnswer() : message),
+      );
     },
     onGone: (callback) => {
       gone = callback;

@@ -5,6 +5,7 @@
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
+import { Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { FromNode, ToNode } from "../context/boundary.ts";
 import { bytesOfAnswer } from "../context/call-table.ts";
 import type { NodeOptions } from "../context/node-options.ts";
@@ -18,6 +19,8 @@ export interface WorkerStart {
   readonly version: string;
   readonly options: NodeOptions;
   readonly diskWorkerUrl: string;
+  /** The memory of the mailboxes between this thread and the one that starts it. */
+  readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly answers: SharedArrayBuffer };
 }
 
 /**
@@ -29,9 +32,14 @@ export interface AttachOrder {
 
 const port = parentPort;
 if (port !== null) {
-  const { version, options, diskWorkerUrl } = workerData as WorkerStart;
+  const { version, options, diskWorkerUrl, mailboxes } = workerData as WorkerStart;
+  // The mailboxes are used only after the version was checked. Another version may have none.
+  let answers: Mailbox | undefined;
   let node: Node | undefined;
-  const attachments = new Attachments({ first: portTo(port), receive: (messages) => node?.receive(messages) });
+  const attachments = new Attachments({
+    first: portTo(port, (messages) => answers?.putAnswer(messages) === true),
+    receive: (messages) => node?.receive(messages),
+  });
   const deliver = (messages: readonly FromNode[]): void => {
     attachments.deliver(messages);
     if (messages.some(({ kind }) => kind === "closed")) port.close();
@@ -43,8 +51,11 @@ if (port !== null) {
   open().then(
     (opened) => {
       node = opened;
-      port.on("message", (message: readonly ToNode[] | AttachOrder) => {
-        if ("attach" in message) attach(attachments, message.attach);
+      answers = new Mailbox(mailboxes.answers);
+      const writes = new Mailbox(mailboxes.writes);
+      port.on("message", (message: readonly ToNode[] | AttachOrder | typeof MAILBOX_FILLED) => {
+        if (message === MAILBOX_FILLED) opened.receive(writes.takeWrite());
+        else if ("attach" in message) attach(attachments, message.attach);
         else opened.receive(message);
       });
     },
@@ -59,9 +70,11 @@ function attach(attachments: Attachments, attached: MessagePort): void {
   attached.once("close", () => attachment?.detach());
 }
 
-function portTo(to: MessagePort): AttachmentPort {
+/** `putInMailbox` returns true if a mailbox to that thread has taken the messages. */
+function portTo(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
   return {
     post: (messages, own, takers) => {
+      if (putInMailbox?.(messages) === true) return to.postMessage(MAILBOX_FILLED);
       const transfer = new Set<ArrayBuffer>();
       for (const message of messages) {
         const bytes = bytesOfAnswer(message);

@@ -1,0 +1,41 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createMailboxMemory, Mailbox, MAILBOX_BYTES_MAX } from "./mailbox.ts";
+
+function ends(): readonly [sender: Mailbox, receiver: Mailbox] {
+  const memory = createMailboxMemory();
+  return [new Mailbox(memory), new Mailbox(memory)];
+}
+
+const write = { kind: "write", call: 2 ** 45, record: Uint8Array.of(1, 2, 3), commands: 2, timeoutMs: 2 ** 53 - 1 } as const;
+
+test("a mailbox holds one write until it is taken, and what was taken does not change afterwards", () => {
+  const [sender, receiver] = ends();
+  const other = { ...write, call: 7, record: new Uint8Array(MAILBOX_BYTES_MAX).fill(9) };
+  assert.equal(sender.putWrite([write]), true);
+  assert.equal(sender.putWrite([other]), false);
+  const first = receiver.takeWrite();
+  assert.equal(sender.putWrite([other]), true);
+  const flags = { inSessions: false, isUrgent: false, isOfAccounts: false };
+  assert.deepEqual(receiver.takeWrite(), [{ ...other, ...flags }]);
+  assert.deepEqual(first, [{ ...write, ...flags }]);
+  assert.ok(first[0]!.record.buffer instanceof ArrayBuffer);
+});
+
+test("a mailbox refuses what it could not give back whole", () => {
+  const [sender] = ends();
+  for (const flag of ["inSessions", "isUrgent", "isOfAccounts"])
+    assert.equal(sender.putWrite([{ ...write, [flag]: true }]), false);
+  assert.equal(sender.putWrite([{ ...write, record: new Uint8Array(MAILBOX_BYTES_MAX + 1) }]), false);
+  assert.equal(sender.putWrite([write, { kind: "cancel", call: 1 }]), false);
+  assert.equal(sender.putWrite([{ kind: "cancel", call: 1 }]), false);
+  assert.equal(sender.putAnswer([{ kind: "closed" }]), false);
+});
+
+test("the answer to a write comes back as it was put", () => {
+  const [sender, receiver] = ends();
+  const answer = { kind: "written", call: 5, results: Uint8Array.of(0, 4, 5, 6).subarray(1) } as const;
+  assert.equal(sender.putAnswer([answer, { kind: "closed" }]), false);
+  assert.equal(sender.putAnswer([answer]), true);
+  assert.deepEqual(receiver.takeAnswer(), [answer]);
+});
