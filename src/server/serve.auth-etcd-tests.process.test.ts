@@ -12,16 +12,29 @@ import { Program, temporaryDirectory } from "../cli/test/processes.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL } = process.env;
 const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
-/** The tests ask for the version, to choose the names of flags. */
+/** The tests ask for the version, to choose the names of flags. Cheap hashes save time. */
 const SCRIPT = `#!/bin/sh
 if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
-exec "${process.execPath}" "${MAIN}" serve "$@"
+exec "${process.execPath}" "${MAIN}" serve --bcrypt-cost 4 "$@"
 `;
 
 /** The names of the tests about auth, in each of the two packages. */
 const WANTED = { common: "Auth|^TestUser|Role", e2e: "Auth" } as const;
 
-const LEFT_OUT: readonly string[] = ["^TestNone$"];
+const LEFT_OUT: readonly string[] = [
+  // These tests add a user with an empty password and without `no_password`, which this server refuses.
+  // serve.auth-logins.process.test.ts checks what the last two check of certificates.
+  "^TestUserAdd_Simple$//^no_password_without_noPassword_set$",
+  "^TestCtlV3AuthCertCN$",
+  "^TestCtlV3AuthCertCNAndUsername$",
+  // The test fills a quota of 5 KiB. The smallest quota of this server is 1 MiB.
+  "^TestAuthAlarm$",
+  // The test is about the header :authority, and reads the log of Go's HTTP/2 server.
+  "^TestAuthority$",
+  // These tests are about certificates between members, and wait for the text of Go's TLS errors.
+  // cli/config/allowed-certificates.process.test.ts checks the same settings.
+  "^TestEtcdPeer(CN|MultiCN|Name)Auth$",
+];
 
 for (const [folder, wanted] of Object.entries(WANTED)) {
   const skip =
