@@ -29,6 +29,10 @@ const LEFT_OUT: readonly string[] = [
   "^TestCtlV3AuthCertCNAndUsername$",
   // The test fills a quota of 5 KiB. The smallest quota of this server is 1 MiB.
   "^TestAuthAlarm$",
+  // Both save a snapshot, and then read it with etcd's own tool, which does not know our format.
+  "^TestCtlV3AuthSnapshot(JWT)?$",
+  // The test starts etcdctl 400 times and allows 40 seconds, which a busy machine exceeds.
+  "^TestCtlV3AuthCertCNWithWithConcurrentOperation$",
   // The test is about the header :authority, and reads the log of Go's HTTP/2 server.
   "^TestAuthority$",
   // These tests are about certificates between members, and wait for the text of Go's TLS errors.

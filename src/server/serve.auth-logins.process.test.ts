@@ -72,7 +72,9 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
     await s.must(grant("u", [READ, "b"]));
     await s.expect("u", call("KV.Range", keys("b")), OK);
     await restart(s);
-    await s.expect("u", READ_A, BAD_TOKEN);
+    const { outcome } = await s.ask("u", READ_A);
+    const allowed = s.differs("A simple token may outlive a restart", { etcd: [BAD_TOKEN], ours: [BAD_TOKEN, OK] });
+    s.check(`a token after a restart: ${outcome}`, allowed.includes(outcome), true);
     await Promise.all([s.logIn("root"), s.logIn("u")]);
     await endsOfTokens(s, BAD_TOKEN);
     await s.must(call("Auth.AuthDisable"));
@@ -166,6 +168,7 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
     s.tokens.set("junk", "junk");
     await s.expect("u", call("Auth.UserList"), DENIED);
     await s.expect("junk", READ_A, BAD_TOKEN);
+    s.check("the gateway without a name", (await new Ways(context, s.address, issue("")).gateway(READ_A)).outcome, NO_USER);
     const { httpStatus } = await s.ways.gateway(READ_A);
     s.check("the gateway", httpStatus, s.differs("The gateway takes certificates", { etcd: 400, ours: 200 }));
   });

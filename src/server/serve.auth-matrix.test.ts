@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { gatewayPathsOf } from "../api/schema/services.ts";
 import { remoteAttempts } from "./test/auth/every-remote-request.ts";
+import { routeAttempts, routesWithoutCase } from "./test/auth/every-route.ts";
 import { RPC_CASES } from "./test/auth/every-rpc.ts";
 import { PlantedServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
 import { BAD_TOKEN, inBand, unknown } from "./test/auth/outcomes.ts";
@@ -63,6 +64,12 @@ void test("Every WebSocket serves only those who have the right", SOON, async (c
 void test("Every request of the protocol of connect() serves only those who have the right", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   await server.tryAll(remoteAttempts(server));
+});
+
+void test("Every other path of HTTP serves only those who have the right", SOON, async (context) => {
+  const server = await PlantedServer.start(context);
+  assert.deepEqual(routesWithoutCase(server), []);
+  await server.tryAll(routeAttempts(server));
 });
 
 void test("The check notices a call that is served although it must be refused", SOON, async (context) => {

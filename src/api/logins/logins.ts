@@ -105,7 +105,12 @@ export class Logins {
   identify(call: CallContext): Login | Promise<Login> {
     const header = call.header("token") ?? call.header("authorization");
     if (!this.#gate.accounts.isEnabled) return header === undefined ? NOBODY : this.#whileOff(header, call);
-    if (header === undefined) return this.#byCertificate(call.peer.certificate);
+    if (header === undefined) {
+      const login = this.#byCertificate(call.peer.certificate);
+      // Clients of etcd's gateway show a certificate without a name, and log in when they are told
+      // that there is no user. Over gRPC, etcd denies such a caller instead.
+      return login.caller.user === "" && call.isTranslated === true ? NOBODY : login;
+    }
     const known = this.#known.get(header);
     return known !== undefined && known.token.use() ? known.login : this.#learn(header, call);
   }

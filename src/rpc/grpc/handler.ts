@@ -33,6 +33,8 @@ export interface CallContext {
   readonly isCancelled: boolean;
   /** The client's address, and the names in its certificate. */
   readonly peer: CallPeer;
+  /** It is true if the call did not come over gRPC, but was translated from plain HTTP. */
+  readonly isTranslated?: boolean;
   /** Returns the first value of a header of the request, or undefined if there is none. */
   header(name: string): string | undefined;
   /** Runs the callback once when the call is cancelled, or at once if it already is. */

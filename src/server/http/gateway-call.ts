@@ -69,6 +69,7 @@ function timeoutOf(call: HttpCall): number {
 
 /** A call of the gateway, as the handlers see it. */
 export class GatewayCall implements AsyncIterable<unknown> {
+  readonly isTranslated = true;
   /** Called with the size of requests that have waited, when the handler takes them. */
   onTaken: ((bytes: number) => void) | undefined;
   /** The requests that the handler has not taken yet. */

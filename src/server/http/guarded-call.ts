@@ -13,6 +13,7 @@ export interface Admitted {
 
 /** It is cancelled when its client leaves. */
 export class GuardedCall extends HttpCredentials implements CallContext {
+  readonly isTranslated = true;
   #reason: RpcError | undefined;
   readonly #callbacks: ((reason: RpcError) => void)[] = [];
 

@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { until } from "../../../host/test/until.ts";
 import type { Engine } from "../../../index.ts";
+import type { Server } from "../../serve.ts";
 import { bytes, startServed, type Ending } from "../wire.ts";
 import { idOf, keys, passwordOf, READ, READ_WRITE, ServerAccounts, WRITE } from "./accounts.ts";
 import { BAD_TOKEN, DENIED, NO_USER, OK } from "./outcomes.ts";
@@ -72,17 +73,18 @@ export interface Attempt extends Expectation {
 
 export class PlantedServer extends ServerAccounts {
   readonly engine: Engine;
+  readonly server: Server;
   readonly address: string;
 
-  private constructor(context: Ending, engine: Engine, address: string) {
+  private constructor(context: Ending, { engine, server, address }: Awaited<ReturnType<typeof startServed>>) {
     super(new Ways(context, address));
     this.engine = engine;
+    this.server = server;
     this.address = address;
   }
 
   static async start(context: Ending): Promise<PlantedServer> {
-    const { engine, address } = await startServed(context, { auth: { bcryptCost: 4 } });
-    const server = new PlantedServer(context, engine, address);
+    const server = new PlantedServer(context, await startServed(context, { auth: { bcryptCost: 4 } }));
     await Promise.all([
       server.addUser("stale"),
       server.addUser("plain"),

@@ -168,7 +168,7 @@ export class Ways {
 
   gateway(asked: Call, headers: Headers = [], path: string = pathOf(asked)): Promise<Answer> {
     const answer = this.#answerTo(asked);
-    const options = { method: "POST", headers: ["host", this.#address, ...headers], agent: false, ...this.#tls };
+    const options = { method: "POST", headers: ["host", this.#address, "accept", "*/*", ...headers], agent: false, ...this.#tls };
     const request =
       this.#tls === undefined
         ? httpRequest(`http://${this.#address}${path}`, options)

@@ -1,0 +1,74 @@
+/** At least one request for each route of plain HTTP (http/routes.ts), with what it needs. */
+import { request as httpRequest, type IncomingMessage } from "node:http";
+import { until } from "../../../host/test/until.ts";
+import type { HttpCall } from "../../http/http-call.ts";
+import { routesOf } from "../../serve.ts";
+import { passwordOf } from "./accounts.ts";
+import { KEY, replant, type Attempt, type Expectation, type PlantedServer, type Reply } from "./every-user.ts";
+import { DENIED, OK } from "./outcomes.ts";
+
+const reveals = { reveals: true };
+const LOGIN = JSON.stringify({ name: "plain", password: passwordOf("plain") });
+
+/** Each request is a method and a path. */
+const CASES: readonly (readonly [needs: Expectation["needs"], request: string, more?: Omit<Expectation, "needs">])[] = [
+  ["read", `GET /kv/${KEY}`, reveals],
+  ["read", `GET /kv/${KEY}?json&consistency=eventual`, reveals],
+  ["read", `HEAD /kv/${KEY}`],
+  ["read", "GET /kv/s%2fk", reveals],
+  ["read", "GET /kv/s/?prefix", reveals],
+  ["root", "GET /kv/s?prefix", reveals],
+  ["root", "GET /kv/?prefix", reveals],
+  ["read", "GET /kv/s/?prefix&watch&revision=2", reveals],
+  ["root", "GET /kv/?prefix&watch&revision=2", reveals],
+  ["write", `PUT /kv/${KEY}`, replant],
+  ["write", `DELETE /kv/${KEY}`, replant],
+  ["write", "DELETE /kv/s/?prefix", replant],
+  ["root", "DELETE /kv/?prefix", replant],
+  ["nothing", "POST /login"],
+  ["nothing", "POST /logout"],
+  ["nothing", "GET /metrics"],
+  ["nothing", "GET /health"],
+  ["nothing", "GET /livez?verbose"],
+  ["nothing", "GET /readyz?verbose"],
+  ["nothing", "GET /version"],
+];
+
+async function send(server: PlantedServer, request: string, token: string | undefined): Promise<Reply> {
+  const [method, path] = request.split(" ") as [string, string];
+  const headers = token === undefined ? {} : { authorization: token };
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    httpRequest(`http://${server.address}${path}`, { method, headers, agent: false }, resolve)
+      .on("error", reject)
+      .end(path === "/login" ? LOGIN : undefined);
+  });
+  let shown = response.rawHeaders.join("\n");
+  response.on("data", (chunk: Buffer) => (shown += chunk.toString())).on("error", () => {});
+  await until(() => response.readableEnded || shown.includes("event: put"));
+  const outcome = response.statusCode === 200 ? OK : String(response.statusCode);
+  return { outcome, shows: (secret) => shown.includes(secret), close: () => void response.destroy() };
+}
+
+export function routeAttempts(server: PlantedServer): readonly Attempt[] {
+  return CASES.map(([needs, request, more]) => ({
+    name: request,
+    needs,
+    send: (token) => send(server, request, token),
+    refusal: (outcome) => (outcome === DENIED ? "403" : "401"),
+    ...more,
+  }));
+}
+
+/** Returns the routes that no case reaches. The server takes the first route that fits. */
+export function routesWithoutCase({ server }: PlantedServer): readonly string[] {
+  const { table } = routesOf(server);
+  const reached = CASES.map(([, request]) => {
+    const [asked, url] = request.split(" ");
+    const { pathname, searchParams: query } = new URL(url!, "http://host");
+    const call = { query, header: () => undefined } as unknown as HttpCall;
+    return table.find(({ method, path, when }) => method === asked && path.test(pathname) && when?.(call) !== false);
+  });
+  return table
+    .filter((route) => !reached.includes(route))
+    .map(({ operation, method, path }) => `${operation}: ${method} ${path}`);
+}
