@@ -11,6 +11,7 @@ import { fileURLToPath } from "node:url";
 import { Etcd3, EtcdAuthenticationFailedError, EtcdLockFailedError, EtcdPermissionDeniedError } from "etcd3";
 import { Program } from "../cli/test/processes.ts";
 import { passwordOf, READ, READ_WRITE } from "./test/auth/accounts.ts";
+import { ONLY_LONG } from "./test/auth/long-form.ts";
 import { scene, type Scene, type StartScene } from "./test/auth/scene.ts";
 import { call } from "./test/auth/ways.ts";
 import { comparable, etcdctl } from "./test/etcdctl.ts";
@@ -41,7 +42,7 @@ void describe("Real clients log in", { concurrency: 4 }, () => {
         const program = new Program(context, ["logins", s.address], { command: command as readonly string[], environment });
         assert.deepEqual([await program.ended, program.stdout], [0, "ok\n"], program.stdout + program.stderr);
       },
-      { skip: process.env[variable] === undefined && `${variable} is not set` },
+      { skip: ONLY_LONG || (process.env[variable] === undefined && `${variable} is not set`) },
     );
   }
 
@@ -103,6 +104,6 @@ void describe("Real clients log in", { concurrency: 4 }, () => {
       await run("--user=root:r user revoke-role app own", "Role own is revoked from user app\n");
       await watch.said(/watch is canceled by the server/);
     },
-    { skip: NEWEST_ETCDCTL === undefined && "NEWEST_ETCDCTL is not set" },
+    { skip: ONLY_LONG || (NEWEST_ETCDCTL === undefined && "NEWEST_ETCDCTL is not set") },
   );
 });

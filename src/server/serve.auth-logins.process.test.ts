@@ -11,6 +11,7 @@ import { makeCertificate, makeKey } from "../cli/certificates/x509.ts";
 import { temporaryDirectory } from "../cli/test/processes.ts";
 import { until } from "../host/test/until.ts";
 import { grant, idOf, keys, READ, READ_WRITE } from "./test/auth/accounts.ts";
+import { ONLY_LONG } from "./test/auth/long-form.ts";
 import { BAD_TOKEN, DENIED, failed, inBand, invalid, NO_USER, OK } from "./test/auth/outcomes.ts";
 import { scene, type Scene, type StartScene } from "./test/auth/scene.ts";
 import { call, Ways, type ClientTls } from "./test/auth/ways.ts";
@@ -84,27 +85,35 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
     await s.expect("root", READ_A, BAD_TOKEN);
   });
 
-  scene("A simple token lives while it is used, and a watch outlives it", async (start) => {
-    const s = await startWithUser(start, ["--auth-token-ttl", String(TTL_SECONDS)]);
-    const watch = await s.ask("u", WATCH_A);
-    await outlive(() => s.expect("root", READ_A, OK));
-    await s.expect("u", READ_A, BAD_TOKEN);
-    await s.put("a");
-    await until(() => watch.messages.length === 2);
-    s.check("the events of the watch", watch.messages[1]!.events.length, 1);
-  });
+  scene(
+    "A simple token lives while it is used, and a watch outlives it",
+    async (start) => {
+      const s = await startWithUser(start, ["--auth-token-ttl", String(TTL_SECONDS)]);
+      const watch = await s.ask("u", WATCH_A);
+      await outlive(() => s.expect("root", READ_A, OK));
+      await s.expect("u", READ_A, BAD_TOKEN);
+      await s.put("a");
+      await until(() => watch.messages.length === 2);
+      s.check("the events of the watch", watch.messages[1]!.events.length, 1);
+    },
+    { skip: ONLY_LONG },
+  );
 
-  scene("A signed token ends at its time, even if it is used", async (start, context) => {
-    const s = await startWithUser(start, signedTokens(context, TTL_SECONDS));
-    await s.expect("u", READ_A, OK);
-    const watch = await s.ask("u", WATCH_A);
-    await outlive(() => s.ask("u", READ_A));
-    await s.expect("u", READ_A, BAD_TOKEN);
-    await s.logIn("root");
-    await s.put("a");
-    await until(() => watch.messages.length === 2);
-    s.check("the events of the watch", watch.messages[1]!.events.length, 1);
-  });
+  scene(
+    "A signed token ends at its time, even if it is used",
+    async (start, context) => {
+      const s = await startWithUser(start, signedTokens(context, TTL_SECONDS));
+      await s.expect("u", READ_A, OK);
+      const watch = await s.ask("u", WATCH_A);
+      await outlive(() => s.ask("u", READ_A));
+      await s.expect("u", READ_A, BAD_TOKEN);
+      await s.logIn("root");
+      await s.put("a");
+      await until(() => watch.messages.length === 2);
+      s.check("the events of the watch", watch.messages[1]!.events.length, 1);
+    },
+    { skip: ONLY_LONG },
+  );
 
   scene("A signed token survives a restart, and ends with its password or its user", async (start, context) => {
     const s = await startWithUser(start, signedTokens(context, 600));

@@ -9,6 +9,7 @@ import { remoteAttempts } from "./test/auth/every-remote-request.ts";
 import { routeAttempts, routesWithoutCase } from "./test/auth/every-route.ts";
 import { RPC_CASES } from "./test/auth/every-rpc.ts";
 import { PlantedServer, type Attempt, type Reply } from "./test/auth/every-user.ts";
+import { IS_LONG } from "./test/auth/long-form.ts";
 import { BAD_TOKEN, inBand, unknown } from "./test/auth/outcomes.ts";
 import { RPCS, type Call } from "./test/auth/ways.ts";
 
@@ -31,9 +32,11 @@ function attemptsOf(rpc: Call, send: Send): readonly Attempt[] {
   }));
 }
 
-/** Returns the attempts of every path of the gateway. */
+/** Returns the attempts of every path of the gateway. The short form takes the first case of each. */
 function gatewayAttempts(sendTo: (path: string) => Send): readonly Attempt[] {
-  return RPCS.flatMap((rpc) => gatewayPathsOf(rpc.service, rpc.method).flatMap((path) => attemptsOf(rpc, sendTo(path))));
+  return RPCS.flatMap((rpc) =>
+    gatewayPathsOf(rpc.service, rpc.method).flatMap((path) => attemptsOf(rpc, sendTo(path)).slice(0, IS_LONG ? undefined : 1)),
+  );
 }
 
 const headersOf = (name: string, token: string | undefined): string[] => (token === undefined ? [] : [name, token]);

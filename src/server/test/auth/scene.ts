@@ -1,6 +1,6 @@
 /**
- * Runs a scene with this server, and again with etcd 3.7 if NEWEST_ETCD names one. The second run
- * proves that the scene expects what etcd does.
+ * Runs a scene with this server, and in the long form again with the etcd 3.7 that NEWEST_ETCD
+ * names. The second run proves that the scene expects what etcd does.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -9,6 +9,7 @@ import { inspect, isDeepStrictEqual } from "node:util";
 import { Servers, type ServersOptions } from "../servers.ts";
 import { skipWithout } from "../wire.ts";
 import { ServerAccounts } from "./accounts.ts";
+import { ONLY_LONG } from "./long-form.ts";
 import { Ways, type Call, type ClientTls } from "./ways.ts";
 
 const DOCUMENT = readFileSync(new URL("../../../../docs/compatibility.md", import.meta.url), "utf8").replaceAll(/\s+/g, " ");
@@ -63,7 +64,7 @@ export function scene(
   options: SceneOptions = {},
 ): void {
   for (const isOurs of [true, false]) {
-    const skip = options.skip || (!isOurs && skipWithout("3.7"));
+    const skip = options.skip || (!isOurs && (ONLY_LONG || skipWithout("3.7")));
     void test(`${name} (${isOurs ? "this server" : "etcd 3.7"})`, { skip, timeout: 120_000 }, async (context) => {
       let missed: readonly string[] = [];
       await run(async (more = [], tls) => {
