@@ -157,7 +157,7 @@ export class Ways {
     const stream = this.#rpc.stream(method, { headers, timeoutMs, signal: closed.signal });
     stream.send(asked.request);
     if (asked.kind !== "bidi") stream.end();
-    answer.send = (request): void => void stream.send(request);
+    answer.send = (request): void => stream.send(request);
     answer.close = (): void => closed.abort();
     listenTo(stream, {
       onMessage: (message) => answer.onMessage(message),
