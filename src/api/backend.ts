@@ -116,8 +116,8 @@ export class Backend {
   }
 
   /**
-   * It has 16 hex digits, as clusterId has. It may change until the member has a cluster, because one
-   * that has lost its disk gets another id.
+   * The id of this member, in 16 hex digits. It may change until the member has a cluster, because a
+   * member that has lost its disk gets another id.
    */
   get memberId(): string {
     return this.client.memberId;
@@ -265,12 +265,12 @@ export class BackendWatch implements WatchReader {
     this.#member = new FeedMember(watches, { ...order, initial: false, onGap: "throw" }, this, rights);
   }
 
-  /** Must be called once. */
+  /** Opens the watch. Call it once. */
   open(): void {
     this.#member.open();
   }
 
-  /** Must be called when the sink has used the events. Then more may come. */
+  /** Says that the sink has used the events. No further ones come before this call. */
   taken(): void {
     this.#isTaken = true;
     if (!this.#isTelling) this.#member.wake();

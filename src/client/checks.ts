@@ -1,3 +1,4 @@
+/** Checks the options and arguments that callers of the public API give. */
 import { types } from "node:util";
 import { invalidArgument } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";

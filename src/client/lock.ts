@@ -21,7 +21,7 @@ export interface HoldingOptions {
 /** `signal` and `timeoutMs` concern only the waiting. They have no effect on a lock that is held. */
 export interface LockOptions extends HoldingOptions, CallOptions {}
 
-/** Everybody who works under a lock gets this. You can take its members apart. */
+/** Everybody who works under a lock gets this. Its members also work when destructured. */
 export interface HeldContext extends Pick<Held, "signal" | "remainingMs" | "throwIfLost"> {
   /**
    * The revision at which the holder's key was created. Each holder of a name has a higher token

@@ -10,12 +10,12 @@ import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 /** The time since the start of the machine is read at least this often. */
 const LOOK_UP_MS = 1_000;
 /**
- * That time is also read when the wall clock has moved by this much against the monotonic clock.
+ * The time since the start is also read when the wall clock has moved by this much against the monotonic clock.
  */
 const MOVED_MS = 5;
 /**
- * The operating system gives that time in hundredths of a second, so a smaller difference has no
- * meaning.
+ * The operating system gives the time since the start in hundredths of a second, so a smaller
+ * difference has no meaning.
  */
 const UPTIME_STEP_MS = 20;
 

@@ -1,3 +1,4 @@
+/** `auth recover` gives root a new password, for somebody who can write a member's directory. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";

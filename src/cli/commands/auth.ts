@@ -1,3 +1,4 @@
+/** `auth enable`, `auth disable` and `auth status` turn auth on and off, and show it. */
 import { RpcError } from "../../rpc/index.ts";
 import { printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";

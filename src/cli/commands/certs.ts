@@ -1,3 +1,4 @@
+/** `certs` makes an authority, and certificates for members and clients. */
 import type { CommandLine } from "../command-line.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";

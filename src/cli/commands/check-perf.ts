@@ -1,3 +1,4 @@
+/** `check perf` writes to a cluster for a while, and says whether it is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";

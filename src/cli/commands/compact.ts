@@ -1,3 +1,4 @@
+/** `compact` removes the history before a revision. */
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";

@@ -1,3 +1,4 @@
+/** `completion` prints the script with which a shell completes commands and options. */
 import type { ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 

@@ -1,3 +1,4 @@
+/** The `config` commands check and show the settings of `serve`. */
 import type yaml from "yaml";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
 import type { CommandLine } from "../command-line.ts";

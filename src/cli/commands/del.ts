@@ -1,3 +1,4 @@
+/** `del` deletes a key or a range. */
 import { isJson, OUTPUT_OPTION, type ProgramCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 import { keyRangeOf, RANGE_OPTIONS } from "../key-range.ts";

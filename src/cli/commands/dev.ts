@@ -1,3 +1,4 @@
+/** `dev` runs a cluster on this machine, for trying things out. */
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";

@@ -1,3 +1,4 @@
+/** `elect` campaigns in an election, or shows its leaders. */
 import { encodeText } from "../../host/text.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
@@ -44,12 +45,12 @@ async function observe(remote: Remote, election: string, json: boolean, world: W
   const { signal } = world;
   const name = encodeText(election);
   let shownRevision = 0;
-  /** When a stream was last lost that a server had served. */
+  /** The time at which the last working stream was lost. */
   let lostAt: number | undefined;
   while (!signal.aborted) {
     let isServed = false;
     try {
-      // An etcd ends a stream that it refuses without a word. This call is told the reason.
+      // An etcd gives no reason when it refuses the stream. It gives one for this call.
       await remote.call("v3electionpb.Election", "Leader", { name }).catch((error: unknown) => {
         if (!RpcError.is(error) || !error.message.endsWith("election: no leader")) throw error;
       });

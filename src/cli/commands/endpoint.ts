@@ -1,3 +1,4 @@
+/** The `endpoint` commands ask each server by itself, for example for its health. */
 import { encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, remoteOf, splitEndpoints, type Remote } from "../remote.ts";
 import { isDenied, isTokenRefused } from "../../api/refused-logins.ts";

@@ -1,3 +1,4 @@
+/** `get` reads a key or a range. */
 import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";

@@ -1,3 +1,4 @@
+/** `history` shows the versions of a key, and who has written them. */
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { encodeText } from "../../host/text.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";

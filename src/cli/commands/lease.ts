@@ -1,3 +1,4 @@
+/** The `lease` commands grant, renew, show and revoke leases. */
 import { ASKING_OPTIONS, remoteOf, withRemote } from "../remote.ts";
 import { isJson, printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";

@@ -1,3 +1,4 @@
+/** `lock` holds a lock, and may run a command meanwhile. */
 import { encodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
 import { constants } from "node:os";

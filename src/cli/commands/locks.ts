@@ -1,3 +1,4 @@
+/** `locks` shows who holds locks, and who waits for them. */
 import { decodeText, encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { isJson, type ProgramCommand } from "../command.ts";

@@ -1,3 +1,4 @@
+/** The `member` commands show and change the members of a cluster. */
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { ASKING_OPTIONS, remoteOf, type Remote } from "../remote.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";

@@ -1,3 +1,4 @@
+/** `move-leader` makes another voter the leader. */
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { atEach } from "./endpoint.ts";
 import { memberId } from "./member.ts";

@@ -1,3 +1,4 @@
+/** `put` writes a key. */
 import { encodeText } from "../../host/text.ts";
 import { OUTPUT_OPTION, readStdin, printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";

@@ -1,3 +1,4 @@
+/** `recover` begins a new cluster with the disk of one member, when the majority is lost. */
 import { createInterface } from "node:readline";
 import type { SurvivorReport, SurvivorsCompared } from "../../client/opening/recover.ts";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand, type World } from "../command.ts";

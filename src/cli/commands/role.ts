@@ -1,3 +1,4 @@
+/** The `role` commands show and change roles and their permissions. */
 import { equalBytes } from "../../core/bytes.ts";
 import { RpcError } from "../../rpc/index.ts";
 import type { CommandLine, CommandSpec, WordSpec } from "../command-line.ts";

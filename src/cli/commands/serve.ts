@@ -1,3 +1,4 @@
+/** `serve` as one of the program's commands. serve-command.ts has its options. */
 import type { ProgramCommand } from "../command.ts";
 import { serveOf } from "./serve-command.ts";
 

@@ -1,3 +1,4 @@
+/** `snapshot save` writes a server's backup to a file. */
 import { ASKING_OPTIONS, remoteOf } from "../remote.ts";
 import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeSync } from "node:fs";
 import path from "node:path";

@@ -1,3 +1,4 @@
+/** `status` shows the state of a cluster to its operator. */
 import { isDenied } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";

@@ -1,3 +1,4 @@
+/** `tree` shows keys as a tree of their paths. */
 import { encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { isJson, type ProgramCommand } from "../command.ts";

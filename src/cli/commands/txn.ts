@@ -1,3 +1,4 @@
+/** `txn` reads a transaction as text, and runs it. */
 import { decodeText, encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";

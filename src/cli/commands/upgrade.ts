@@ -1,3 +1,4 @@
+/** `upgrade finish` raises the feature level of a cluster. */
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";

@@ -1,3 +1,4 @@
+/** The `user` commands show and change users, their passwords and their roles. */
 import type { CommandLine, OptionSpec } from "../command-line.ts";
 import { printAnswer, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";

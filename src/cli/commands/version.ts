@@ -1,3 +1,4 @@
+/** `version` prints the version of the program. */
 import { ETCD_VERSION } from "../../api/versions.ts";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";

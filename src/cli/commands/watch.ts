@@ -1,3 +1,4 @@
+/** `watch` prints the changes of a key or a range, and may run a command for each. */
 import { decodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
 import { isTokenRefused } from "../../api/refused-logins.ts";

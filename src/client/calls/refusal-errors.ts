@@ -1,3 +1,4 @@
+/** Makes the error that a caller gets when its command is refused, with the error's text. */
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
 import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";

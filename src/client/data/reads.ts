@@ -32,7 +32,7 @@ const KNOWN_READ: ReadonlySet<string> = new Set(READ_OPTIONS);
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy"]);
 
-/** Each engine has one. */
+/** The calls of one engine that read. */
 export class LocalReads {
   #revision = 1;
   readonly #context: SenderContext;

@@ -269,6 +269,12 @@ const KNOWN: ReadonlySet<string> = new Set([
 ]);
 const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
 const FINISH_UPGRADE_AFTER_MS = 86_400_000;
+/** The log begins a new file after this many bytes. */
+const LOG_SEGMENT_BYTES = 64 << 20;
+/** The node sends a watch this many bytes of events, and then waits until they are taken. */
+const WATCH_CREDIT_BYTES = 256 << 10;
+/** One page of a scan has about this many bytes. */
+const SCAN_PAGE_BYTES = 256 << 10;
 /** The defaults of `history`. */
 const HISTORY_MS = 3_600_000;
 const HISTORY_REVISIONS_MIN = 10_000;
@@ -382,7 +388,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       answerBytesMax: memory.answerBytesMax,
       // Without a directory the whole log lies in memory.
       snapshotLogBytesMin: directory === undefined ? memory.logMemoryBytesMax : SNAPSHOT_LOG_BYTES,
-      logSegmentBytes: 64 << 20,
+      logSegmentBytes: LOG_SEGMENT_BYTES,
       store: resolveStore(options.store),
       stateMachine: undefined,
       searchDomains: peer === undefined ? [] : readSearchDomains(),
@@ -391,8 +397,8 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       consistency,
       allowConsistencyOverride: options.allowConsistencyOverride ?? true,
       watchersMax,
-      watchCreditBytes: 256 << 10,
-      scanPageBytes: 256 << 10,
+      watchCreditBytes: WATCH_CREDIT_BYTES,
+      scanPageBytes: SCAN_PAGE_BYTES,
       timeoutMs: timeoutMs === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : timeoutMs,
       closeTimeoutMs,
       pendingCallsMax,

@@ -1,6 +1,7 @@
 /**
  * The encoding of a configuration. It is the payload of a "configuration" entry, and a part of
- * snapshots and of the offers of snapshots. Numbers are little-endian.
+ * snapshots and of the offers of snapshots. This file also says which names and ids a member may
+ * have. Numbers are little-endian.
  *
  *   u8 version, u8 feature level less one, then five lists (incoming, outgoing, learners,
  *   learnersNext, members), each a u16 count and its items.

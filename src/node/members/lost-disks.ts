@@ -7,7 +7,10 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
 import type { NodeContext } from "../context/node-context.ts";
 
-/** For how long it counts that a member has come with another disk. It comes again within 5 s. */
+/**
+ * A member's disk counts as lost for this long after the member has called with another disk. While
+ * the member runs, it calls again within 5 s.
+ */
 const COUNTS_MS = 15_000;
 
 export class LostDisks {

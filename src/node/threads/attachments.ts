@@ -3,15 +3,16 @@
  * calls, watches, kept leases, pins and credit. Number 0 is the thread that opened the node, and
  * owns it. The others come and go. If one ends, everything that it has left behind is cancelled.
  *
- * The size of an id tells to which thread it belongs. So the node only answers ids, and the answers
- * find their threads here. This file moves messages. It has no sockets, no clock and no data.
+ * Each thread takes the ids of its calls from a range of its own. So the node need not know the
+ * threads: this file finds the thread of an answer by its id. It only moves messages, and has no
+ * sockets, no clock and no data.
  */
 import { isHeldCall } from "../context/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { ATTACHMENT_IDS, ATTACHMENTS_MAX, ownerOf } from "../context/call-ids.ts";
 import { EngineError, toWire } from "../../errors.ts";
 
-/** The way to one thread. */
+/** The port through which the node sends messages to one thread. */
 export interface AttachmentPort {
   /**
    * Sends messages to thread `own`. Some buffers go to several threads. `taker` has the number of
@@ -24,7 +25,7 @@ export interface AttachmentPort {
 
 const NO_TAKERS: ReadonlyMap<ArrayBufferLike, number> = new Map();
 
-/** Each node has one. */
+/** All threads that use one node. */
 export class Attachments {
   readonly #first: AttachmentPort;
   readonly #receive: (messages: readonly ToNode[]) => void;
@@ -176,7 +177,7 @@ export class Attachment {
     if (this.#calls.get(id) === false) this.#calls.delete(id);
   }
 
-  /** The node has ended what this id names. */
+  /** Forgets a call for which the node holds nothing any more, such as a watch that has ended. */
   onEnded(id: CallId): void {
     this.#calls.delete(id);
   }

@@ -1,12 +1,12 @@
 /**
  * Notices that a link is dead although nothing has closed it. The member may hang, or its machine
- * or the network may be gone. It counts its own looks and not the time, so that a blocked
- * application does not take its own absence for the member's silence.
+ * or the network may be gone. The silence is measured by counting the checks of a timer, and not by
+ * the clock. So a time in which the application was blocked does not count against the member.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { MemberLink } from "./link.ts";
 
-/** It looks this many times within the shorter of its two bounds. */
+/** The link is checked this many times within `silenceMsMax` or `connectTimeoutMs`, if shorter. */
 const LOOKS = 10;
 /** While calls wait, a ping may take this part of the connect timeout. The rest is for the next link. */
 const PING_SHARE = 0.6;

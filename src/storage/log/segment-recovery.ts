@@ -49,7 +49,7 @@ import { corrupt, isNoSpace, newerFeatureLevel } from "../storage-failure.ts";
 const WHOLE_COPY_BYTES_MAX = 1 << 20;
 
 export interface LogRecovery {
-  /** It is undefined if there is no log yet. */
+  /** The opened log, or undefined if the directory has none yet. */
   readonly log: SegmentLog | undefined;
   /** The length of the spare segment, which may be incomplete. */
   readonly spareBytes: number;
@@ -295,9 +295,8 @@ interface CopiedGroups {
 /**
  * Copies the last segment to a new one, or only its last group if it is long. If the disk has no
  * space for another segment, the copy is written to the spare. If the spare is too small for the
- * whole segment, only the last group is copied.
- * If the spare is too small even for that, or missing, all space that the log had reserved
- * is freed first.
+ * whole segment, only the last group is copied. If the spare is too small even for that, or missing,
+ * all space that the log had reserved is freed first.
  */
 function renewEnd(
   options: SegmentLogOptions,

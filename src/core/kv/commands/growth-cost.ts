@@ -46,7 +46,7 @@ export function growthCost(record: Uint8Array, count: number, data: GrowthBasis)
     const length = view.getUint32(at, true);
     if (length < COMMAND_HEADER_BYTES || length > record.byteLength - at) break;
     const op = view.getUint8(at + 4);
-    // The text of a counter is shorter than the header and the amount of its increment.
+    // An increment counts with its own length, because the counter's text is shorter than that.
     if (op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT) {
       cost.keys++;
       const flags = view.getUint8(at + 5);
