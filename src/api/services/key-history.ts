@@ -29,25 +29,28 @@ const putOf = ({ modRevision: revision, value }: KeyValue): Version => ({ revisi
 
 /** Resolves with one page. Rejects with COMPACTED if history is compacted beyond `from_revision`. */
 export async function readKeyHistory(
-  { client, internals }: Backend,
+  backend: Backend,
   { key, from_revision: from, to_revision: until }: ProtoMessage<"d_engine.remote.HistoryRequest">,
 ): Promise<MessageInit<"d_engine.remote.HistoryResponse">> {
+  const { client, internals } = backend;
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
   await internals.gate.catchUp();
   const newest = internals.reads.revision();
   const to = until === 0 ? newest : Math.min(until, newest);
-  const { versions, next } = await (from === 0 ? firstPage(client, key, to, signal) : page(client, key, { from, to }, signal));
+  const { versions, next } = await (from === 0 ? firstPage(backend, key, to, signal) : page(client, key, { from, to }, signal));
   const revisions = versions.map(({ revision }) => revision);
   const { authors } = await internals.context.calls.authors(revisions, REQUEST_TIMEOUT_MS).reply;
   return { versions: versions.map((version, at) => ({ ...version, author: authors[at] })), next_revision: next, to_revision: to };
 }
 
 /** Begins with the version that the key had when history begins. That may be older than history. */
-async function firstPage(client: Backend["client"], key: Uint8Array, to: number, signal: AbortSignal): Promise<Page> {
+async function firstPage(backend: Backend, key: Uint8Array, to: number, signal: AbortSignal): Promise<Page> {
+  const { client } = backend;
   // Each round begins at a later revision, and the signal ends the rounds.
   for (let from = 1; ;) {
     try {
-      const oldest = await client.get(key, { revision: from, signal });
+      // After a restore, history begins behind the present revision until something is written.
+      const oldest = await client.get(key, { revision: Math.min(from, backend.revision()), signal });
       const { versions, next } = await page(client, key, { from, to }, signal);
       return { versions: oldest === undefined || oldest.modRevision >= from ? versions : [putOf(oldest), ...versions], next };
     } catch (error) {

@@ -1,6 +1,11 @@
 import assert from "node:assert/strict";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
 import { test } from "node:test";
+import { Engine } from "../../index.ts";
 import { APP_LOGIN, startServedWithUsers } from "../../remote/test/users.ts";
+import { startServed } from "../../server/test/wire.ts";
 import { EXIT } from "../exit.ts";
 import { askerOf } from "../test/auth-commands.ts";
 
@@ -49,4 +54,15 @@ test("history reads many and large versions in pages, and misses none", async (c
   };
   assert.deepEqual(await valuesOf("--order ascend --limit 0"), values);
   assert.deepEqual(await valuesOf("--order descend"), values.slice(-100).toReversed());
+});
+
+test("history shows the version that a key has after a restore, before anything is written", async (context) => {
+  const { engine } = await startServed(context, {}, { thread: "inline" });
+  await engine.put("k", "saved");
+  const dataDir = mkdtempSync(path.join(tmpdir(), "d-engine-"));
+  await Engine.restore({ from: engine.maintenance.backup(), dataDir, name: "n1" });
+  const { address } = await startServed(context, {}, { dataDir, thread: "inline" });
+  context.after(() => rmSync(dataDir, { recursive: true }));
+  await askerOf(address).says("history k", /value\n2 +put +- +saved\n$/);
+  await askerOf(address).fails("history none", EXIT.no, /^$/);
 });
