@@ -53,6 +53,7 @@ test("connect() refuses bad options, and shows no secret in its errors", async (
   for (const options of [
     ...[undefined, null, 7, "", "host", {}, { endpoints: [] }, { endpoints: "a:1" }, { endpoints: [1] }],
     { endpoints: ["http://a:1"], tls: true },
+    { endpoints: ["http://alice:secret@a:1"] },
     ...[...more, ...auths.map((auth) => ({ auth })), ...tlses.map((tls) => ({ tls }))].map((each) => ({ endpoints, ...each })),
   ]) {
     await assert.rejects(

@@ -25,6 +25,8 @@ export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddres
   const parts = /^(\[[0-9a-fA-F:.]+\]|[^:/\s]+):([0-9]{1,5})$/.exec(rest);
   const port = parts === null ? 0 : Number(parts[2]);
   if (parts === null || port < 1 || port > 65_535) {
+    // The text is not shown, because errors end up in logs.
+    if (text.includes("@")) throw new TypeError("an endpoint cannot have a user or a password; give them in an option");
     throw new TypeError(
       `not an endpoint: ${JSON.stringify(text)}; write "host:port", "https://host:port", "[::1]:port" or "unix:/path"`,
     );
