@@ -44,9 +44,9 @@ for (const program of PROGRAMS) {
       await root.says("role grant-permission app read x --from-key", "role app may read the keys from x on\n");
       await root.says("role grant-permission app read --all -o json", '{"role":"app","access":"read","target":{"all":true}}\n');
       await root.fails("role grant-permission app all k", EXIT.usage, /ACCESS must be read, write or readwrite/);
-      await root.fails("role grant-permission app read d b", EXIT.refused, /invalid auth management/);
+      await root.fails("role grant-permission app read d b", EXIT.refused, /invalid auth management \(END must come after KEY/);
       for (const keys of ["--all", "x --from-key", "b d"]) await root.says(`role revoke-permission app ${keys}`, /no longer/);
-      await root.fails("role revoke-permission app app/", EXIT.refused, /permission is not granted/);
+      await root.fails("role revoke-permission app app/", EXIT.refused, /permission is not granted.*needs --prefix/);
       await root.says("role get app", "readwrite  the prefix app/\nwrite      the key w\n");
       await root.fails("role get none", EXIT.no, /there is no role none/);
       await root.says("user grant-role alice app", "user alice has the role app\n");
@@ -56,7 +56,9 @@ for (const program of PROGRAMS) {
         "user get alice --detail -o json",
         `{"user":"alice","roles":[{"role":"app","permissions":${permissions}}]}\n`,
       );
+      await root.fails("user grant-role app alice", EXIT.refused, /user name not found \(user list shows/);
       await nobody.says("auth enable", "auth is on\n");
+      await root.fails("user delete root", EXIT.refused, /while auth is on, the user root and its role root must stay/);
       await root.says("user get root --detail", "root\n  readwrite  all keys\n");
       await root.says("role list -o json", '["app","root"]\n');
     });

@@ -16,6 +16,19 @@ const RANGE_WORDS: readonly WordSpec[] = [
   { name: "end", optional: true },
 ];
 
+/** Returns what to add to etcd's text of a refusal, where that text alone does not help. */
+function remedyOf(command: string, message: string): string | undefined {
+  if (message.endsWith("invalid auth management"))
+    return command === "role grant-permission"
+      ? "END must come after KEY"
+      : "while auth is on, the user root and its role root must stay";
+  if (message.endsWith("permission is not granted to the role"))
+    return "name the keys as role get shows them; a prefix needs --prefix";
+  if (message.endsWith("role name not found")) return "role list shows the roles, and role add makes one";
+  if (message.endsWith("user name not found")) return "user list shows the users, and user add makes one";
+  return undefined;
+}
+
 /** Makes a command that changes users or roles, and says in one line what it has done. */
 export const accountsCommand = (
   spec: Omit<CommandSpec, "options"> & Partial<Pick<CommandSpec, "options">>,
@@ -24,7 +37,11 @@ export const accountsCommand = (
   spec: { ...spec, options: [...(spec.options ?? []), ...ASKING_OPTIONS] },
   run: (line, world) =>
     withRemote(line, world, async (remote) => {
-      const { json, text } = await change(remote, line, world);
+      const { json, text } = await change(remote, line, world).catch((error: unknown) => {
+        if (!RpcError.is(error)) throw error;
+        const remedy = remedyOf(spec.name, error.message);
+        throw remedy === undefined ? error : new ExitError(EXIT.refused, `${error.message} (${remedy})`, { cause: error });
+      });
       await printAnswer(line, world, json, `${text}\n`);
       return EXIT.done;
     }),

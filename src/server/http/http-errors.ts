@@ -33,6 +33,9 @@ const CODES: Readonly<Record<number, Code>> = {
 /** Etcd tells these two as invalid arguments. */
 const WITHOUT_USER: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
 
+/** Etcd's text for a call without a token does not say what is missing. */
+const NO_TOKEN = "auth is on: get a token from /v3/auth/authenticate, and send it in the header Authorization";
+
 /** An error as clients of routes are told it. A fault of the server has no code. */
 export interface ErrorBody {
   readonly error: string;
@@ -45,7 +48,8 @@ export function errorBodyOf(error: unknown): ErrorBody {
   if (EngineError.is(error)) return { error: error.message, code: error.code, mayHaveApplied: error.mayHaveApplied };
   if (!RpcError.is(error)) return { error: "internal error" };
   const code = WITHOUT_USER.has(error.message) ? "UNAUTHENTICATED" : (CODES[error.code] ?? "UNAVAILABLE");
-  return { error: error.message.replace(/^etcdserver: /, ""), code, mayHaveApplied: false };
+  const text = error.message === etcdError("noUser").message ? NO_TOKEN : error.message.replace(/^etcdserver: /, "");
+  return { error: text, code, mayHaveApplied: false };
 }
 
 /** Answers with an error. If the answer has begun, it is cut off. */

@@ -65,6 +65,7 @@ test("Every route answers every kind of user as its rule says", SOON, async (con
       `${method} ${String(path)} has no row here`,
     );
   assert.equal(await statusOf(address, `GET /kv/a/1?token=${tokens[3]}&access_token=${tokens[3]}`), 401);
+  assert.match(await (await fetch(`http://${address}/kv/a/1`)).text(), /auth is on: get a token from/);
 });
 
 test("The gateway takes tokens from etcd's headers, and refuses as etcd does", SOON, async (context) => {
