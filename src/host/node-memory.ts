@@ -5,10 +5,11 @@ import { getHeapStatistics } from "node:v8";
 /** The usual size of the young generation. */
 const YOUNG_BYTES = 48 << 20;
 /**
- * A write leaves more garbage in buffers than in the heap. V8 marks the whole heap when about 8 MB
- * of buffers have piled up. A young generation of this size is collected before that.
+ * A write leaves more garbage in buffers than in the heap. V8 marks the whole heap when about 10 MB
+ * of buffers have piled up. A young generation of this size is collected before that. With half of
+ * it, the entries of transactions would outlive it.
  */
-const NODE_YOUNG_MB_MAX = 6;
+const NODE_YOUNG_MB_MAX = 12;
 /** The memory that Node.js, the code and the threads take before there are any data. */
 const PROGRAM_BYTES = 96 << 20;
 

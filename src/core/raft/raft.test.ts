@@ -212,14 +212,17 @@ test("a leader keeps in memory the entries that a member lacks, and only a few t
   write(60);
   for (const letter of "ABC") {
     const { raft } = cluster.member(letter);
-    assert.ok(raft.commitIndex >= 60 && raft.entriesInMemoryBytes <= 1 << 20, `${raft.entriesInMemoryBytes} bytes of ${letter}`);
+    assert.ok(
+      raft.commitIndex >= 60 && raft.entriesInMemoryBytes <= 512 << 10,
+      `${raft.entriesInMemoryBytes} bytes of ${letter}`,
+    );
   }
   write(60, involving("C"));
   assert.ok(a.raft.entriesInMemoryBytes > 6_000_000, `${a.raft.entriesInMemoryBytes} bytes`);
-  assert.ok(cluster.member("B").raft.entriesInMemoryBytes <= 1 << 20);
+  assert.ok(cluster.member("B").raft.entriesInMemoryBytes <= 512 << 10);
 });
 
-test("a leader keeps up to 1 MiB of applied entries in memory, whether it is alone or one of several", () => {
+test("a leader keeps up to 512 KiB of applied entries in memory, whether it is alone or one of several", () => {
   const value = "x".repeat(100_000);
   for (const letters of ["A", "ABC"]) {
     const cluster = new TestCluster({ letters });
@@ -232,7 +235,7 @@ test("a leader keeps up to 1 MiB of applied entries in memory, whether it is alo
     a.apply();
     assert.equal(a.raft.commitIndex, a.raft.lastIndex);
     const bytes = a.raft.entriesInMemoryBytes;
-    assert.ok(bytes > 900_000 && bytes <= 1 << 20, `${bytes} bytes of ${letters}`);
+    assert.ok(bytes > 400_000 && bytes <= 512 << 10, `${bytes} bytes of ${letters}`);
   }
 });
 

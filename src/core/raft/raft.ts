@@ -69,7 +69,7 @@ export type { AddressChange, ConfigurationChange } from "./membership.ts";
  * the disk. With a higher bound, the entries would outlive the young generation of the heap. Then
  * only a full collection would free them.
  */
-const MATCHED_ENTRIES_BYTES_MAX = 1 << 20;
+const MATCHED_ENTRIES_BYTES_MAX = 512 << 10;
 
 /** The Raft algorithm of one member. README.md shows how to use it. */
 export class Raft {

@@ -39,7 +39,7 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
   worker.on("exit", () => gone?.(reason));
   return {
     post: (messages: readonly ToNode[]) => {
-      if (writes.putWrite(messages)) worker.postMessage(MAILBOX_FILLED);
+      if (writes.putWrite(messages)) worker.postMessage(MAILBOX_FILLED, []);
       else worker.postMessage(messages, buffersOfCalls(messages));
     },
     onMessages: (receive) => {

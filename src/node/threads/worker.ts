@@ -74,7 +74,7 @@ function attach(attachments: Attachments, attached: MessagePort): void {
 function portTo(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
   return {
     post: (messages, own, takers) => {
-      if (putInMailbox?.(messages) === true) return to.postMessage(MAILBOX_FILLED);
+      if (putInMailbox?.(messages) === true) return to.postMessage(MAILBOX_FILLED, []);
       const transfer = new Set<ArrayBuffer>();
       for (const message of messages) {
         const bytes = bytesOfAnswer(message);

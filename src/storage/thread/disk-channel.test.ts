@@ -97,7 +97,7 @@ test("a thread that leaves the bell after each request misses none", async () =>
       });
     });`;
   const worker = new Worker(program, { eval: true, workerData: { memory, url: import.meta.resolve("./disk-channel.js") } });
-  const sender = new RequestSender(memory, (message) => worker.postMessage(message));
+  const sender = new RequestSender(memory, (message) => worker.postMessage(message, []));
   try {
     for (let id = 1; id <= 1_000; id++) {
       sender.send({ id, kind: "append", records: buffers[0]! });
