@@ -23,6 +23,7 @@ import { FeedMember, type WatchReader } from "../client/watches/feed-member.ts";
 import type { WatchFeed } from "../client/watches/feed.ts";
 import type { LocalWatches, WatchOrder } from "../client/watches/watches.ts";
 import type { CallPeer } from "../rpc/index.ts";
+import { WaitingRequests } from "./waiting-requests.ts";
 import { AnswerRoom } from "./answer-room.ts";
 import { PAGE_BYTES, RangePages, type PageSource } from "./range-pages.ts";
 import { userContext, type UserCalls } from "../client/auth/user-calls.ts";
@@ -95,6 +96,7 @@ export class Backend {
   readonly random: Random = createNodeRandom();
   /** Hears of each call of a valid user while auth is on. The server sets it. */
   onUserCall: (peer: CallPeer) => void = () => {};
+  readonly waitingRequests: WaitingRequests;
   readonly #internals: EngineInternals;
   readonly #answers: AnswerRoom;
   readonly #answerBytesMax: number;
@@ -110,6 +112,7 @@ export class Backend {
     this.txnOpsMax = context.settings.txnOpsMax;
     this.isLinkSecure = context.settings.isLinkSecure;
     this.watchesBytesMax = memory.clientWatchesBytesMax;
+    this.waitingRequests = new WaitingRequests(Math.max(memory.clientRequestsBytesMax, 4 * context.settings.requestBytesMax));
     this.#internals = internals;
     this.#answerBytesMax = memory.answerBytesMax;
     this.#answers = new AnswerRoom(memory.clientAnswersBytesMax);

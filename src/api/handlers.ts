@@ -5,7 +5,7 @@
 import type { CallContext, DuplexStream, Later, LongMessage, Method, MethodKind, ResponseStream } from "../rpc/index.ts";
 import { malformedRequest } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "./codec/hot-requests.ts";
-import { decodeProto, encodeProto } from "./codec/message-codec.ts";
+import { decodeProto, encodeProto, REQUEST_ELEMENTS_MAX } from "./codec/message-codec.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "./schema/messages.ts";
 import { gatewayPathsOf, type MethodRow, type ServiceName } from "./schema/services.ts";
 import { SERVICES } from "./schema/tables.ts";
@@ -57,7 +57,8 @@ export function servedMethods(
   return Object.entries(rows).map(([name, [kind, request, response]]): ServedMethod => {
     const requestName = request as MessageName;
     const responseName = response as MessageName;
-    const decode = DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes));
+    const decode =
+      DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes, REQUEST_ELEMENTS_MAX));
     return {
       kind,
       request: requestName,

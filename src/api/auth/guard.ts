@@ -65,13 +65,24 @@ export class Guard {
   serve(request: unknown, given: CallContext): unknown {
     const call = this.#kind === "bidi" ? (request as CallContext) : given;
     const { judging } = this.#rule;
-    if (judging === "open") return this.#handler(request, call, ANONYMOUS);
+    if (judging === "open") return this.#serveOpen(request, call);
     const login = this.#logins.identify(call);
     if (login instanceof Promise || judging === "settled") return this.#serveLater(request, call, login);
     if (this.#gate.isOpenTo(login.caller)) return this.#run(request, call, login, undefined);
     const needs = this.#needs(request);
     const isAllowed = this.#gate.allows(login.caller, needs) && !this.#mayMissCertificate(call);
     return isAllowed ? this.#run(request, call, login, needs) : this.#serveLater(request, call, login);
+  }
+
+  #serveOpen(request: unknown, call: CallContext): unknown {
+    const release = this.#backend.waitingRequests.keep(request, call);
+    let result: unknown;
+    try {
+      return (result = this.#handler(request, call, ANONYMOUS));
+    } finally {
+      if (result instanceof Promise) result.then(release, release);
+      else release();
+    }
   }
 
   #needs(request: unknown): readonly Need[] {
@@ -87,7 +98,10 @@ export class Guard {
     // The form of the request is checked first, and may throw before the token's answer is awaited.
     if (identified instanceof Promise) identified.catch(() => {});
     const needs = this.#needs(request);
-    const login = await this.#admit(call, identified, needs).catch(async (error: unknown) => {
+    const release = this.#backend.waitingRequests.keep(request, call);
+    const admitted = this.#admit(call, identified, needs);
+    admitted.then(release, release);
+    const login = await admitted.catch(async (error: unknown) => {
       if (this.#audit !== undefined) this.#noteDenial(this.#located(await callerOf(identified), call), needs, error);
       throw this.#wireError(error);
     });
@@ -109,7 +123,7 @@ export class Guard {
     if (login.caller === BAD_TOKEN) return login;
     if (login.caller !== ANONYMOUS) await gate.admit(login.caller, needs, mustCatchUp);
     else {
-      if (mustCatchUp || !gate.allows(ANONYMOUS, needs)) await gate.catchUp();
+      if (mustCatchUp || !gate.allows(ANONYMOUS, needs)) await gate.catchUp(ANONYMOUS);
       // The member may have learned only now that auth is on, and that the caller has a name.
       login = await this.#orBadToken(this.#logins.identify(call));
       if (login.caller !== BAD_TOKEN) await gate.admit(login.caller, needs);
@@ -184,6 +198,7 @@ export class Guard {
       this.#noteDenial(caller, needs, error);
       call.abort(this.#wireError(error) as RpcError);
     };
+    const uncount = this.#rule.isWatch === true ? this.#countWatch(caller, needs) : undefined;
     let timer: Timer | undefined;
     const onRefused = (error: EngineError): void => {
       const { graceMs } = this.#rule;
@@ -200,6 +215,7 @@ export class Guard {
     }
     void call.ended.then(() => {
       release?.();
+      uncount?.();
       timer?.cancel();
     });
     try {
@@ -211,6 +227,15 @@ export class Guard {
     } catch (error) {
       call.finish();
       throw error;
+    }
+  }
+
+  /** Throws if the user or a prefix may have no more watches. */
+  #countWatch(caller: Caller, needs: readonly Need[]): () => void {
+    try {
+      return this.#gate.throttle.countWatch(caller, needs);
+    } catch (error) {
+      throw this.#wireError(error);
     }
   }
 

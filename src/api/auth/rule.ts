@@ -25,6 +25,8 @@ export interface Rule<Request> {
    * renewals, nor a call whose handler uses the caller's own client, because that counts by itself.
    */
   readonly isOperation?: (request: Request, txnOpsMax: number) => boolean;
+  /** The guard counts this held call for limits of watches, because its handler watches as the application. */
+  readonly isWatch?: boolean;
   /** Locks and elections tell a denial with the code UNKNOWN, as in etcd. */
   readonly isRecipe?: boolean;
   /** A held call whose token has become bad is ended this much later. Its handler must judge each request. */

@@ -11,6 +11,7 @@ import { NO_ID, type MessageName, type ProtoMessage } from "../schema/messages.t
 import type { ServiceName } from "../schema/services.ts";
 import type { SERVICES } from "../schema/tables.ts";
 import { peerAddressOf } from "../services/cluster.ts";
+import { READ_KEYS_MAX } from "../services/d-engine-client.ts";
 import { checkPutRequest, checkRangeRequest } from "../services/kv-requests.ts";
 import { candidatesOf } from "../services/lock-queue.ts";
 import { txnCommand } from "../services/txn.ts";
@@ -154,7 +155,7 @@ export const RULES: Rules = {
     Proclaim: { ...LEADER_KEY, isOperation },
     Resign: LEADER_KEY,
     Leader: { judging: "read", isOperation, isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
-    Observe: { judging: "held", isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
+    Observe: { judging: "held", isWatch: true, isRecipe: true, needs: ({ name }) => read(candidatesOf(name)) },
   },
   "d_engine.client.RaftClientService": {
     HandleClientWrite: {
@@ -164,7 +165,12 @@ export const RULES: Rules = {
         return key === undefined ? NEEDS_USER : needsOfWrite(key, command?.compare_and_swap !== undefined);
       },
     },
-    HandleClientRead: { judging: "read", isOperation, needs: ({ keys }) => [...NEEDS_USER, ...keys.flatMap(read)] },
+    // The handler refuses too many keys.
+    HandleClientRead: {
+      judging: "read",
+      isOperation,
+      needs: ({ keys }) => (keys.length > READ_KEYS_MAX ? NEEDS_USER : [...NEEDS_USER, ...keys.flatMap(read)]),
+    },
     HandleClientScan: { judging: "read", isOperation, needs: ({ prefix }) => read({ start: prefix, end: prefixEnd(prefix) }) },
     // The watch judges its own keys.
     Watch: anyUser("held"),

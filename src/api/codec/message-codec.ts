@@ -21,6 +21,15 @@ import {
 /** How deeply messages may be nested. Deeper ones are refused. */
 export const NESTING_MAX = 100;
 
+/**
+ * The lists of one request may have this many elements together, which is twice what any method takes.
+ * An element has two bytes on the wire, far less if it is compressed, and a hundred in memory.
+ */
+export const REQUEST_ELEMENTS_MAX = 131_072;
+
+/** How many elements the message that is being decoded may still have. */
+let elementsLeft = 0;
+
 type Shape = Record<string, unknown>;
 
 interface Field {
@@ -98,8 +107,13 @@ function defaultOf(kind: ScalarKind, isId: boolean): unknown {
   }
 }
 
-/** Decodes a message. Throws only MalformedMessage. */
-export function decodeProto<Name extends MessageName>(name: Name, bytes: Uint8Array): ProtoMessage<Name> {
+/** Decodes a message whose lists have at most `elementsMax` elements together. Throws only MalformedMessage. */
+export function decodeProto<Name extends MessageName>(
+  name: Name,
+  bytes: Uint8Array,
+  elementsMax: number = Infinity,
+): ProtoMessage<Name> {
+  elementsLeft = elementsMax;
   return decode(planOf(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
 }
 
@@ -136,11 +150,11 @@ function decode(plan: Plan, reader: ProtoReader, into: Shape | undefined, depth:
       // If a message field appears twice, the two messages are merged.
       const before = field.repeated ? undefined : (message[field.name] as Shape | undefined);
       const value = decode(planOf(field.of), inner, before, depth + 1);
-      if (field.repeated) (message[field.name] as unknown[]).push(value);
+      if (field.repeated) addElement(message, field, value);
       else message[field.name] = value;
     } else {
       const value = decodeScalar(field, reader);
-      if (field.repeated) (message[field.name] as unknown[]).push(value);
+      if (field.repeated) addElement(message, field, value);
       else message[field.name] = value;
     }
   }
@@ -151,8 +165,12 @@ function decodePacked(field: Field, reader: ProtoReader, message: Shape): void {
   const length = reader.length();
   const packed = new ProtoReader(reader.bytes, reader.at, reader.at + length);
   reader.at += length;
-  const values = message[field.name] as unknown[];
-  while (packed.at < packed.end) values.push(decodeScalar(field, packed));
+  while (packed.at < packed.end) addElement(message, field, decodeScalar(field, packed));
+}
+
+function addElement(message: Shape, { name }: Field, value: unknown): void {
+  if (--elementsLeft < 0) throw new MalformedMessage("its lists have too many elements");
+  (message[name] as unknown[]).push(value);
 }
 
 function decodeScalar(field: Field, reader: ProtoReader): unknown {

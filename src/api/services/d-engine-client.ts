@@ -37,7 +37,7 @@ const PROGRESS_MS = 30_000;
 /** How long a client should wait before it tries again, if there was no leader or no time. */
 const RETRY_MS = 100;
 /** The largest number of keys in one read. */
-const READ_KEYS_MAX = 65_536;
+export const READ_KEYS_MAX = 65_536;
 const SLASH = 0x2f;
 
 /** Returns the handlers of the client service. */

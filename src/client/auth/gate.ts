@@ -29,8 +29,11 @@ export const STALE_MS_MAX = 10_000;
 const REFRESH_MS = 1_000;
 /** A call waits this long for the leader. It is the same as for any call of a server. */
 const CATCH_UP_MS = 7_000;
-/** So many calls may wait for the leader before they are judged. Strangers can send such calls. */
-const WAITING_MAX = 16_384;
+/**
+ * So many calls may wait for the leader before they are judged. Every denied call waits once. Each
+ * kind has a bound of its own, so that strangers and users keep out no login and no administrator.
+ */
+const WAITING_MAX = { strangers: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;
 /** These changes take no right away. */
 const HARMLESS: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn"]);
 
@@ -60,7 +63,7 @@ export class Gate {
   #freshAt = Number.NEGATIVE_INFINITY;
   #freshWallAt = Number.NEGATIVE_INFINITY;
   #next: Promise<void> | undefined;
-  #waiting = 0;
+  readonly #waiting = { strangers: 0, users: 0, admins: 0, logins: 0 };
   #isRefreshing = false;
   #hasAlwaysJudged = false;
 
@@ -122,9 +125,9 @@ export class Gate {
    * in any case. Rejects with UNAUTHENTICATED or PERMISSION_DENIED, or as catchUp() does.
    */
   async admit(caller: Caller, needs: readonly Need[], mustCatchUp = false): Promise<void> {
-    if (this.#doubt === undefined) await this.#counted(() => this.open());
+    if (this.#doubt === undefined) await this.#counted(caller, () => this.open());
     if (caller.isAlwaysJudged === true) this.#hasAlwaysJudged = true;
-    if (mustCatchUp || !this.allows(caller, needs)) await this.catchUp();
+    if (mustCatchUp || !this.allows(caller, needs)) await this.catchUp(caller);
     this.#refresh();
     const refusal = this.refusal(caller, needs);
     if (refusal !== undefined) throw refusal;
@@ -153,10 +156,11 @@ export class Gate {
 
   /**
    * Resolves when the copy has every change that was committed before this call. Rejects with
-   * UNAVAILABLE or TIMEOUT without a majority, and with OVERLOADED if too many calls wait.
+   * UNAVAILABLE or TIMEOUT without a majority, and with OVERLOADED if too many calls wait. A login
+   * has no `caller` yet.
    */
-  catchUp(): Promise<void> {
-    return this.#counted(() => {
+  catchUp(caller?: Caller): Promise<void> {
+    return this.#counted(caller, () => {
       // All calls of a tick share one question, which leaves after the last of them has arrived.
       this.#next ??= new Promise((resolve) =>
         this.#context.clock.defer(() => {
@@ -168,18 +172,20 @@ export class Gate {
     });
   }
 
-  async #counted(wait: () => Promise<void>): Promise<void> {
-    if (this.#waiting >= WAITING_MAX) {
-      const details = { limit: "judgedCalls", max: WAITING_MAX, retryAfterMs: 100 };
-      throw new EngineError("OVERLOADED", `${WAITING_MAX} calls already wait until their rights are known`, details);
+  async #counted(caller: Caller | undefined, wait: () => Promise<void>): Promise<void> {
+    const kind = caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "strangers" : "users";
+    const max = WAITING_MAX[kind];
+    if (this.#waiting[kind] >= max) {
+      const details = { limit: "judgedCalls", max, retryAfterMs: 100 };
+      throw new EngineError("OVERLOADED", `${max} calls already wait until their rights are known`, details);
     }
-    this.#waiting++;
+    this.#waiting[kind]++;
     try {
       await wait();
     } catch (error) {
       throw EngineError.is(error) ? copyOf(error) : error;
     } finally {
-      this.#waiting--;
+      this.#waiting[kind]--;
     }
   }
 

@@ -3,7 +3,7 @@
  * one revision, so that history must not be freed meanwhile. A scan that nobody reads loses its
  * pin after a minute.
  */
-import { PINS_MAX } from "../../core/kv/table/pins.ts";
+import { SCANS_MAX } from "../../core/kv/table/pins.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
@@ -40,14 +40,14 @@ export class ScanPins {
 
   /**
    * Pins a revision for a new scan. Returns when the scan loses the pin if nobody reads it. Throws
-   * OVERLOADED if there are PINS_MAX scans. `pin` returns undefined if the revision cannot be
+   * OVERLOADED if there are SCANS_MAX scans. `pin` returns undefined if the revision cannot be
    * pinned.
    */
   hold(scan: CallId, pin: () => Pin | undefined, now: number): number {
-    if (this.#pins.size >= PINS_MAX) {
-      throw new EngineError("OVERLOADED", `this node already serves ${PINS_MAX} scans`, {
+    if (this.#pins.size >= SCANS_MAX) {
+      throw new EngineError("OVERLOADED", `this node already serves ${SCANS_MAX} scans`, {
         limit: "scans",
-        max: PINS_MAX,
+        max: SCANS_MAX,
         retryAfterMs: 1_000,
       });
     }

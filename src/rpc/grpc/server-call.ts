@@ -50,7 +50,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    */
   #heldBytes: number;
   #request: unknown = undefined;
-  #requestBytes = 0;
+  #heldRequestBytes = 0;
+  requestBytes = 0;
   #hasRequest = false;
   /**
    * True while the handler runs. The handler ends with its promise, or with the call if it
@@ -161,7 +162,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     }
     this.#hasRequest = true;
     this.#request = message;
-    this.#requestBytes = bytes.length;
+    this.requestBytes = this.#heldRequestBytes = bytes.length;
     return this.#hold(bytes.length);
   }
 
@@ -189,9 +190,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   #releaseRequest(): void {
     this.#request = undefined;
-    if (this.#requestBytes === 0) return;
-    this.#session.memory.give(this.#requestBytes);
-    this.#requestBytes = 0;
+    if (this.#heldRequestBytes === 0) return;
+    this.#session.memory.give(this.#heldRequestBytes);
+    this.#heldRequestBytes = 0;
   }
 
   onWritable(): void {

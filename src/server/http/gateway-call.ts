@@ -103,6 +103,10 @@ export class GatewayCall implements AsyncIterable<unknown> {
     });
   }
 
+  get requestBytes(): number {
+    return this.#call.body.length;
+  }
+
   /** Ends the call although the client may still read the answer. */
   #giveUp({ code, message }: { readonly code: number; readonly message: string }): void {
     if (this.#isEnded) return;

@@ -14,11 +14,13 @@ export interface Admitted {
 /** It is cancelled when its client leaves. */
 export class GuardedCall extends HttpCredentials implements CallContext {
   readonly isTranslated = true;
+  readonly requestBytes: number;
   #reason: RpcError | undefined;
   readonly #callbacks: ((reason: RpcError) => void)[] = [];
 
   constructor(call: HttpCall) {
     super(call);
+    this.requestBytes = call.body.length;
     call.onGone(() => {
       const reason = new RpcError(GrpcStatus.CANCELLED, "the client is gone");
       this.#reason = reason;

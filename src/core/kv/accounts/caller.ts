@@ -63,6 +63,22 @@ export function accountOf(caller: Caller | undefined): string | undefined {
   return caller === undefined || caller.user === "" || caller.roles !== undefined ? undefined : caller.user;
 }
 
+/** No caller is this owner. The sessions of a deleted user get it. */
+export const NO_OWNER = "-";
+
+/**
+ * Returns the caller as the owner of a session. An outside issuer or a certificate may give a name
+ * that an account has too, but with other rights. So a letter before the name tells them apart.
+ */
+export function sessionOwnerOf(caller: CallerFacts | undefined): string {
+  if (caller?.roles !== undefined) return `o${caller.user}`;
+  return caller === undefined || caller.user === "" ? "" : `${caller.withoutRoot === true ? "w" : "a"}${caller.user}`;
+}
+
+export function isSessionOwner(owner: unknown): owner is string {
+  return typeof owner === "string" && owner.length > 0 && owner.length <= NAME_LENGTH_MAX + 1;
+}
+
 function parseCaller(text: string): Caller {
   const parsed = parseAsciiJson(text);
   const [user, flags, revision, roles] = Array.isArray(parsed) ? (parsed as unknown[]) : [];

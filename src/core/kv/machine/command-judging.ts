@@ -69,15 +69,33 @@ export class CommandJudging {
         this.#at++;
         continue;
       }
+      if (this.#keys === undefined && this.#isStillDenied(need.id)) {
+        this.#deny(need);
+        this.#at++;
+        continue;
+      }
       this.#keys ??= leases.refs(need.id).refs[Symbol.iterator]();
       const next = this.#keys.next();
       if (next.done === true) leaseWriters.add(need.id, caller, leases.refs(need.id).count);
       else if (judge(accounts, caller, [{ kind: "write", where: table.key(next.value) }]) === undefined) continue;
-      else this.#deny(need);
+      else {
+        leaseWriters.noteDenied(need.id, table.key(next.value), leases.refs(need.id).count);
+        this.#deny(need);
+      }
       this.#keys = undefined;
       this.#at++;
     }
     return left;
+  }
+
+  /** Tells whether the lease still has the key for which it was last denied, and the caller may not write it. */
+  #isStillDenied(lease: string): boolean {
+    const data = this.#data;
+    const where = data.leaseWriters.deniedKey(lease);
+    if (where === undefined) return false;
+    const ref = data.live(where);
+    if (ref === 0 || data.table.lease(ref) !== lease) return false;
+    return judge(data.accounts, this.#caller!, [{ kind: "write", where }]) !== undefined;
   }
 
   #deny(need: LeaseNeed): void {

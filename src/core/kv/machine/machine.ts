@@ -72,7 +72,7 @@ import { TxnGrowth } from "./txn-growth.ts";
 import { TxnRun } from "./txn.ts";
 import { readAccountChange, type AccountChange } from "../accounts/account-change.ts";
 import type { Accounts } from "../accounts/accounts.ts";
-import { accountOf, CallerReader, type Caller } from "../accounts/caller.ts";
+import { accountOf, CallerReader, NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
 import { refusalOfDenial } from "../accounts/judge.ts";
 import { CommandJudging } from "./command-judging.ts";
 import type { AccountLimit } from "../accounts/account-limits.ts";
@@ -617,7 +617,7 @@ export class KvMachine {
    * sessions can be guessed, and a session remembers answers that only its owner may see.
    */
   #isForeign({ high, low }: Pick<BatchSession, "high" | "low">): boolean {
-    return (low & 0xffff) === CLIENT_SESSION_PLACE && this.data.sessions.ownerOf(high, low) !== (this.#caller?.user ?? "");
+    return (low & 0xffff) === CLIENT_SESSION_PLACE && this.data.sessions.ownerOf(high, low) !== sessionOwnerOf(this.#caller);
   }
 
   /** Runs the present command, unless it was denied. */
@@ -682,8 +682,17 @@ export class KvMachine {
     const refusal = this.data.accounts.apply(change);
     if (refusal !== undefined) return this.#refuse(refusal, undefined);
     if (change.kind !== "logIn") this.data.tallies.follow();
+    if (change.kind === "deleteUser") this.#disownSessions(change.user);
     this.onAccountsChanged?.(change, this.#caller);
     if (this.#wantResults) this.#resultWriter.accountsChanged(this.#currentRevision, entry.index);
+  }
+
+  /**
+   * Keeps a later user of the same name from the answers that the sessions of a deleted one remember.
+   * They are not closed, because the present command may belong to one of them.
+   */
+  #disownSessions(user: string): void {
+    for (const withoutRoot of [false, true]) this.data.sessions.replaceOwner(sessionOwnerOf({ user, withoutRoot }), NO_OWNER);
   }
 
   /** Runs a put or a compare-and-swap. */
@@ -762,7 +771,7 @@ export class KvMachine {
       return false;
     }
     if ((commands.flags & FLAG_TTL) === 0) return undefined;
-    const lease = leaseOfCommand(entry.index, command);
+    const lease = leaseOfCommand(entry.index, command, this.data.freeNthLease(entry.index, command, 0));
     return this.#addLease(lease, commands.ttlMs, LEASE_OF_PUT) && lease;
   }
 
@@ -864,7 +873,7 @@ export class KvMachine {
     const share = command === CLIENT_SESSION_PLACE && entry.featureLevel >= CLIENTS_LEVEL ? CLIENT_SESSIONS_SHARE : 1;
     const full = this.data.sessions.open({ high, low, ...bounds }, this.#clock, share);
     if (full !== undefined) return this.#refuse(full, undefined);
-    this.data.sessions.setOwner(high, low, this.#caller?.user ?? "");
+    this.data.sessions.setOwner(high, low, sessionOwnerOf(this.#caller));
     if (this.#wantResults) this.#resultWriter.sessionOpened(this.#currentRevision, high, low);
   }
 

@@ -131,6 +131,7 @@ export class TxnRun {
   #leases: LeaseTerms[] | undefined = undefined;
   /** How many puts with a time to live the present phase has passed. */
   #ownLeases = 0;
+  #nthLease = 0;
   /** The extra cost of the present operation, in records. */
   #cost = 0;
   #deleting: TableCursor | undefined = undefined;
@@ -214,6 +215,7 @@ export class TxnRun {
   #begin(phase: TxnPhase): void {
     this.#phase = phase;
     this.#ownLeases = 0;
+    this.#nthLease = 0;
     const { root } = this.#planning;
     this.#frames = [{ plan: root, at: 0, nested: 0, answerAt: -1 }];
     if (phase === "run") this.#answers?.u32(root.ops.length);
@@ -414,7 +416,10 @@ export class TxnRun {
   }
 
   #nextLeaseId(): string {
-    return leaseOfCommand(this.#ground.index, this.#ground.command, this.#ownLeases++);
+    const { data, index, command } = this.#ground;
+    this.#ownLeases++;
+    this.#nthLease = data.freeNthLease(index, command, this.#nthLease);
+    return leaseOfCommand(index, command, this.#nthLease++);
   }
 
   /**

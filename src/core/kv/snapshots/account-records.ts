@@ -5,7 +5,7 @@
 import { bytesOfMapKey, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, parseAsciiJson } from "../accounts/ascii-json.ts";
-import { isAccountName } from "../accounts/caller.ts";
+import { isSessionOwner } from "../accounts/caller.ts";
 import type { SnapshotBasis } from "../state/snapshot-basis.ts";
 import type { RevisionedData } from "../state/state.ts";
 import { TAG_ACCOUNT } from "./format.ts";
@@ -28,5 +28,5 @@ export function restoreAccountRecord({ accounts, authors, sessions }: Revisioned
   const parsed = parseAsciiJson(json);
   const { page, owner, high, low } = parsedFields(parsed);
   if (owner === undefined) return page === undefined ? accounts.restore(parsed) : authors.restore(parsed);
-  return isAccountName(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
+  return isSessionOwner(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
 }

@@ -56,7 +56,7 @@ export interface Session {
   readonly low: number;
   readonly window: number;
   readonly lifeMs: number;
-  /** The user who has opened the session of a client, or "". Nobody else gets its answers. */
+  /** Who has opened the session of a client (sessionOwnerOf). Nobody else gets its answers. */
   owner: string;
   dueMs: number;
   acked: number;
@@ -150,6 +150,11 @@ export class SessionTable {
     const session = this.#find(high, low);
     if (session !== undefined) session.owner = owner;
     return session !== undefined;
+  }
+
+  /** Gives all sessions of one owner to another one. */
+  replaceOwner(owner: string, by: string): void {
+    for (const session of this.#all) if (session.owner === owner) session.owner = by;
   }
 
   /** Ends the sessions that are due. */

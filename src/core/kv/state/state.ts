@@ -11,6 +11,7 @@ import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 import { Accounts } from "../accounts/accounts.ts";
 import { Authors } from "../accounts/authors.ts";
+import { leaseOfCommand, NTH_LEASE_MAX } from "../table/lease-id.ts";
 import { LeaseWriters } from "../accounts/lease-writers.ts";
 import type { LimitExcess } from "../refusals.ts";
 import { excessOf, holdsFor, LimitTallies, type Amount } from "./limit-tallies.ts";
@@ -90,6 +91,16 @@ export class RevisionedData {
       .filter((tally) => excessOf(tally, growth))
       .toSorted((one, other) => one.limit.slot - other.limit.slot);
     return first && excessOf(first, growth);
+  }
+
+  /**
+   * Returns the `nth` of leaseOfCommand() for the next lease of a command, from `from` on. While auth is
+   * on, it passes over ids that are taken. Or any user could grant them ahead, and make the puts of others fail.
+   */
+  freeNthLease(index: number, command: number, from: number): number {
+    let nth = from;
+    while (this.accounts.isEnabled && nth < NTH_LEASE_MAX && this.leases.has(leaseOfCommand(index, command, nth))) nth++;
+    return nth;
   }
 
   /** Counts a record that was restored into the table. */

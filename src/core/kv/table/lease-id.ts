@@ -43,6 +43,9 @@ export function leaseOfCommand(index: number, command: number, nth = 0): string 
   return leaseFromWords((high ^ (nth << 17)) >>> 0, low)!;
 }
 
+/** The highest `nth` that leaves the sign of an id as it is. */
+export const NTH_LEASE_MAX = 16_383;
+
 /**
  * Returns the same id as two words. A session that a command opens gets its id in the same way.
  */

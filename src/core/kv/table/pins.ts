@@ -4,7 +4,10 @@
  * passed a pinned revision, only the holder of the pin can still read there.
  */
 
-export const PINS_MAX = 10_000;
+/** Scans may hold this many pins. Their clients decide for how long. */
+export const SCANS_MAX = 10_000;
+/** Every range needs a pin for a moment, so scans must not be able to take them all. */
+export const PINS_MAX: number = 2 * SCANS_MAX;
 
 /** Keeps one revision readable until it is released. */
 export interface Pin {

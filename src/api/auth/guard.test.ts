@@ -1,0 +1,84 @@
+/** Tests what strangers and plain users can make a server keep, and whom they can keep out. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { internalsOf } from "../../client/opening/engine-internals.ts";
+import { ANONYMOUS, createCaller } from "../../core/kv/accounts/caller.ts";
+import { NEEDS_ADMIN } from "../../core/kv/accounts/judge.ts";
+import { SCANS_MAX } from "../../core/kv/table/pins.ts";
+import type { Method } from "../../rpc/index.ts";
+import { until } from "../../host/test/until.ts";
+import { startWithUsers, tokenOf } from "../../server/test/http-users.ts";
+import { bytes, methodOf } from "../../server/test/wire.ts";
+import { REQUEST_ELEMENTS_MAX } from "../codec/message-codec.ts";
+import { prefixRange } from "../index.ts";
+import { NO_USER, outcomeOf } from "../logins/test/served-accounts.ts";
+
+const SOON = { timeout: 60_000 };
+
+test("a stranger's request does not wait for the leader if it is huge once it is decoded", SOON, async (context) => {
+  const { address, client } = await startWithUsers(context);
+  const listOf = (length: number) => ({ peerURLs: Array.from({ length }, () => "") });
+  const send = (length: number): Promise<string> =>
+    outcomeOf(client.call("etcdserverpb.Cluster", "MemberUpdate", listOf(length)));
+  assert.match(await send(REQUEST_ELEMENTS_MAX + 1), /too many elements/);
+  const body = JSON.stringify(listOf(600_000));
+  assert.equal((await fetch(`http://${address}/v3/cluster/member/update`, { method: "POST", body })).status, 429);
+  // Together these need more than the whole memory, so each must have given its part back.
+  for (let round = 0; round < 100; round++) assert.equal(await send(11_000), NO_USER);
+});
+
+test("a user who takes all scans of a member stops no short range", SOON, async (context) => {
+  const { address, client, engine } = await startWithUsers(context);
+  await Promise.all([engine.put("a/1", "1"), engine.put("a/2", "2")]);
+  const { calls } = internalsOf(engine)!.context;
+  const request = prefixRange(bytes("a/"), { limit: 0, revision: undefined });
+  const order = {
+    request,
+    bytesMax: 1,
+    pin: true,
+    pinned: 0,
+    consistency: "eventual",
+    minRevision: 0,
+    timeoutMs: 30_000,
+  } as const;
+  for (let held = 0; held < SCANS_MAX; held += 500)
+    await Promise.all(Array.from({ length: 500 }, () => calls.range(order).reply));
+  await assert.rejects(calls.range(order).reply, { code: "OVERLOADED" });
+  const headers = ["token", await tokenOf(address, "root")];
+  assert.equal(
+    (await client.call("etcdserverpb.KV", "Range", { key: bytes("a/"), range_end: bytes("a0") }, { headers })).count,
+    2,
+  );
+});
+
+test("the denied calls of strangers and users keep out no login and no administrator", SOON, async (context) => {
+  const { engine } = await startWithUsers(context);
+  const { gate } = internalsOf(engine)!;
+  const flood = [ANONYMOUS, createCaller({ user: "bob" })].map((caller) =>
+    Promise.allSettled(Array.from({ length: 16_385 }, () => gate.catchUp(caller))),
+  );
+  await Promise.all([gate.catchUp(), gate.admit(createCaller({ user: "root" }), NEEDS_ADMIN, true)]);
+  for (const outcomes of await Promise.all(flood)) assert.equal(outcomes.at(-1)!.status, "rejected");
+});
+
+test("an observer of an election counts for the limit of watches", SOON, async (context) => {
+  const { address, client, engine } = await startWithUsers(context);
+  await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
+  await client.call(
+    "v3electionpb.Election",
+    "Campaign",
+    { name: bytes("a/e") },
+    { headers: ["token", await tokenOf(address, "root")] },
+  );
+  const headers = ["token", await tokenOf(address, "ann")];
+  const observe = async (): Promise<{ readonly outcome: string; cancel(): void }> => {
+    const method = methodOf("v3electionpb.Election", "Observe") as Method<unknown, unknown, "serverStream">;
+    const call = client.rpc.serverStream(method, { name: bytes("a/e") }, { headers });
+    return { outcome: await outcomeOf(call[Symbol.asyncIterator]().next()), cancel: () => call.cancel() };
+  };
+  const first = await observe();
+  assert.equal(first.outcome, "ok");
+  assert.match((await observe()).outcome, /^8 /);
+  first.cancel();
+  await until(async () => (await observe()).outcome === "ok");
+});

@@ -1,0 +1,123 @@
+/** Tests what the machine does with the commands of users who mean harm. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf, type BatchSession } from "../../batch.ts";
+import { bytesOfMapKey as bytes, mapKey } from "../../bytes.ts";
+import { FEATURE_LEVEL } from "../../levels.ts";
+import type { AccountChange } from "../accounts/account-change.ts";
+import { ANONYMOUS, createCaller, type Caller } from "../accounts/caller.ts";
+import { packTxn } from "../commands/txn-codec.ts";
+import { CLIENT_SESSION_PLACE } from "../limits.ts";
+import { ResultReader } from "../results/result.ts";
+import { leaseOfCommand, wordsOfCommand } from "../table/lease-id.ts";
+import { apply, batchOf, newMachine, type Build } from "../test/applying.ts";
+import type { KvMachine } from "./machine.ts";
+
+const LEASE = "00000000000000aa";
+const ANN = createCaller({ user: "ann" });
+const ADD_ANN: AccountChange = { kind: "addUser", user: "ann", hash: undefined, roles: ["team"] };
+
+function change(machine: KvMachine, ...changes: AccountChange[]): void {
+  for (const one of changes) apply(machine, (batch) => batch.changeAccounts(one));
+}
+
+/** The user ann may read and write "a/". Auth is still off. */
+function machineWithUsers(): KvMachine {
+  const machine = newMachine();
+  change(machine, { kind: "addRole", role: "team", grants: [["readwrite", "a/", "a0"]] }, ADD_ANN);
+  change(machine, { kind: "addUser", user: "root", hash: undefined, roles: ["root"] });
+  return machine;
+}
+
+/** Applies commands of a caller, a record at a time. `refusal` is that of the first one. */
+function run(machine: KvMachine, caller: Caller, builds: readonly Build[], session?: BatchSession) {
+  const { record, count } = batchOf((batch) => {
+    for (const build of builds) {
+      build(batch);
+      batch.calledBy(caller);
+    }
+  });
+  const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
+  const place = { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: FEATURE_LEVEL };
+  machine.begin({ ...place, commands: record.subarray(BATCH_PREFIX_BYTES), count, callers, session }, true);
+  let steps = 1;
+  while (!machine.step(1)) steps++;
+  const results = machine.results();
+  const reader = new ResultReader(results);
+  reader.next();
+  return { steps, refusal: reader.refusal?.code, text: mapKey(results) };
+}
+
+function openSession(machine: KvMachine, caller: Caller): BatchSession {
+  run(machine, caller, [(batch) => batch.renewLeases([LEASE]), (batch) => batch.openSession({ window: 8, lifeMs: 60_000 })]);
+  return { ...wordsOfCommand(machine.appliedIndex, CLIENT_SESSION_PLACE), sequence: 1, acked: 0 };
+}
+
+test("a caller that only has the name of a session's owner gets none of its answers", () => {
+  const pairs: readonly (readonly [owner: Caller, other: Caller, ...between: AccountChange[]])[] = [
+    [createCaller({ user: "root" }), createCaller({ user: "root", withoutRoot: true })],
+    [createCaller({ user: "oidc:eve", roles: ["team"] }), createCaller({ user: "oidc:eve" })],
+    // A certificate without a name is this caller.
+    [ANONYMOUS, createCaller({ user: "", roles: [] })],
+    [ANN, ANN, { kind: "deleteUser", user: "ann" }, { ...ADD_ANN, roles: [] }],
+  ];
+  for (const [owner, other, ...between] of pairs) {
+    const machine = machineWithUsers();
+    apply(machine, (batch) => batch.put(bytes("a/k"), bytes("secret")));
+    const session = openSession(machine, owner);
+    const replace: Build = (batch) => batch.put(bytes("a/k"), bytes("new"), { prevKv: true });
+    for (const _ of ["first", "repeated"]) assert.match(run(machine, owner, [replace], session).text, /secret/);
+    change(machine, { kind: "enable" }, ...between);
+    assert.equal(run(machine, other, [replace], session).refusal, "sessionGone", other.text);
+  }
+});
+
+test("an administrator can delete itself in its own session", () => {
+  const machine = machineWithUsers();
+  change(machine, { kind: "grantRole", user: "ann", role: "root" }, { kind: "enable" });
+  const deletion: Build = (batch) => batch.changeAccounts({ kind: "deleteUser", user: "ann" });
+  assert.equal(run(machine, ANN, [deletion], openSession(machine, ANN)).refusal, undefined);
+});
+
+test("the keys of a large lease are not judged again for each token or each denial", () => {
+  const keys = 200;
+  const machine = machineWithUsers();
+  change(machine, { kind: "enable" });
+  apply(machine, (batch) => {
+    batch.grantLease(LEASE, 60_000);
+    for (let at = 0; at < keys; at++) batch.put(bytes(`a/${at}`), bytes(""), { lease: LEASE });
+  });
+  const renew = (caller: Caller, times = 1) =>
+    run(machine, caller, [(batch) => batch.renewLeases(Array.from({ length: times }, () => LEASE))]);
+  assert.ok(renew(ANN).steps > keys);
+  assert.ok(renew(createCaller({ user: "ann", revision: machine.accounts.revision })).steps < 10);
+  apply(machine, (batch) => batch.put(bytes("z"), bytes(""), { lease: LEASE }));
+  for (const stepsMax of [keys + 10, 10]) {
+    const { steps, refusal } = renew(ANN, 100);
+    assert.deepEqual([steps < stepsMax, refusal], [true, "writeDenied"]);
+  }
+  assert.equal(renew(createCaller({ user: "root" })).refusal, undefined);
+  apply(machine, (batch) => batch.put(bytes("z"), bytes("")));
+  assert.equal(renew(ANN).refusal, undefined);
+});
+
+test("a user who grants the ids of later leases makes no put fail", () => {
+  const machine = machineWithUsers();
+  change(machine, { kind: "enable" });
+  const index = machine.appliedIndex + 2;
+  const ids = [0, 1].flatMap((command) => [0, 2].map((nth) => leaseOfCommand(index, command, nth)));
+  run(
+    machine,
+    ANN,
+    ids.map((id) => (batch) => batch.grantLease(id, 60_000)),
+  );
+  const value = bytes("");
+  const put = { kind: "put", value, ttlMs: 50, lease: undefined, prevKv: false, ignoreValue: false, ignoreLease: false } as const;
+  apply(machine, (batch) => {
+    batch.put(bytes("x"), value, { ttlMs: 50 });
+    batch.txn(packTxn({ compare: [], success: ["y", "z"].map((key) => ({ ...put, key: bytes(key) })), failure: [] }));
+  });
+  assert.deepEqual([machine.table.keys, machine.leases], [3, ids.length + 3]);
+  apply(machine, () => {}, 50);
+  assert.deepEqual([machine.table.keys, machine.leases], [0, ids.length]);
+});
