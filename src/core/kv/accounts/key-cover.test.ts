@@ -9,9 +9,12 @@ test("long keys with a shared prefix and equal heads are covered as their grants
   const tail = fc.array(fc.constantFrom("\0", "\u00FF", "\0\0\0\0", "abcd"), { maxLength: 4 }).map((parts) => parts.join(""));
   const key = fc.tuple(fc.constantFrom("pre", "pre", "pre", "pre", "pre", "pr", "q"), tail).map((parts) => parts.join(""));
   const grant = fc.tuple(fc.constant("read"), key, fc.oneof(key, key, fc.constantFrom("", "", "\0")));
+  // Only roles without a wide interval have stems.
+  const narrow = fc.tuple(key, tail, tail).map(([stem, from, end]) => ["read", stem + from, end && stem + end]);
+  const roles = fc.oneof(fc.array(grant, { maxLength: 6 }), fc.array(narrow, { maxLength: 6 }));
   fc.assert(
-    fc.property(fc.array(grant, { maxLength: 6 }), fc.array(key, { minLength: 10 }), (drawn, keys) => {
-      const grants: readonly Grant[] = drawn.filter((each) => isGrant(each)).toSorted(compareGrants);
+    fc.property(roles, fc.array(key, { minLength: 10 }), (drawn, keys) => {
+      const grants: readonly Grant[] = (drawn as unknown[]).filter((each) => isGrant(each)).toSorted(compareGrants);
       const cover = new KeyCover(grants, "read");
       const isCovered = (one: string): boolean =>
         grants.some(([, from, end]) => (end === "" ? one === from : one >= from && (end === "\0" || one < end)));

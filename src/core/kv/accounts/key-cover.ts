@@ -6,7 +6,11 @@
  * reads little of it: the prefix that all bounds share, and then four bytes of each bound that it
  * meets. It reads the whole tail, which is all that follows the prefix, only if those are equal.
  *
- *   prefix | u32 head of each tail | u32 where each tail begins, and where the last one ends | tails
+ * Most roles of a user do not cover a given key, and need no search to say so. All keys of an interval
+ * begin as both of its bounds do. That beginning, cut to the shortest one, is the interval's stem, and
+ * a filter has a bit for the hash of each stem. One wide interval makes the stems short and useless.
+ *
+ *   prefix | filter | u32 head of each tail | u32 start of each tail, and one end | tails
  */
 import { mapKey } from "../../bytes.ts";
 import { BEHIND_ALL, type Grant, type Span } from "./grants.ts";
@@ -17,13 +21,15 @@ export class KeyCover {
   readonly #view: DataView;
   readonly #count: number;
   readonly #prefixBytes: number;
+  readonly #stemBytes: number;
 
   /** The grants must be sorted. */
   constructor(grants: readonly Grant[], wanted: "read" | "write") {
     const bounds = joinedBounds(grants, wanted);
     const [first = "", last = ""] = [bounds[0], bounds.at(-1)];
-    let shared = 0;
-    while (shared < first.length && first[shared] === last[shared]) shared++;
+    const shared = sharedLength(first, last);
+    const starts = bounds.filter((_, place) => place % 2 === 0);
+    this.#stemBytes = Math.min(first.length, ...starts.map((start, at) => sharedLength(start, bounds[2 * at + 1] ?? "")));
     this.#count = bounds.length;
     this.#prefixBytes = shared;
     let at = this.#offsetAt(bounds.length + 1);
@@ -33,7 +39,9 @@ export class KeyCover {
     for (const [place, bound] of bounds.entries()) {
       const from = at;
       for (let i = shared; i < bound.length; i++) bytes[at++] = bound.charCodeAt(i);
-      this.#view.setUint32(shared + place * WORD_BYTES, headOf(bytes, from, at));
+      const bit = this.#bitOfStem(bytes, from);
+      bytes[shared + (bit >>> 3)]! |= 1 << (bit & 7);
+      this.#view.setUint32(this.#headAt(place), headOf(bytes, from, at));
       this.#view.setUint32(this.#offsetAt(place), from);
     }
     this.#view.setUint32(this.#offsetAt(bounds.length), at);
@@ -81,23 +89,39 @@ export class KeyCover {
     return bound;
   }
 
-  #offsetAt(place: number): number {
-    return this.#prefixBytes + (this.#count + place) * WORD_BYTES;
+  /** The filter has one byte for each bound. */
+  #headAt(place: number): number {
+    return this.#prefixBytes + this.#count + place * WORD_BYTES;
   }
 
-  /** Returns the number of bounds at or below the key. */
+  #offsetAt(place: number): number {
+    return this.#headAt(this.#count + place);
+  }
+
+  /** Hashes the part of a stem that follows the prefix (FNV-1a). That part begins at `from`. */
+  #bitOfStem(bytes: Uint8Array, from: number): number {
+    let hash = 0;
+    for (let at = from, end = from + this.#stemBytes - this.#prefixBytes; at < end; at++)
+      hash = Math.imul(hash ^ bytes[at]!, 0x0100_0193);
+    return (hash >>> 2) % (8 * this.#count);
+  }
+
+  /** Returns the number of bounds at or below the key. For a key that is not covered, it may return 0. */
   #rank(key: Uint8Array): number {
     const view = this.#view;
     const shared = this.#prefixBytes;
+    if (this.#count === 0 || key.length < this.#stemBytes) return 0;
     for (let i = 0; i < shared; i++) {
       const difference = i < key.length ? key[i]! - view.getUint8(i) : -1;
       if (difference !== 0) return difference < 0 ? 0 : this.#count;
     }
+    const bit = this.#bitOfStem(key, shared);
+    if ((view.getUint8(shared + (bit >>> 3)) & (1 << (bit & 7))) === 0) return 0;
     const head = headOf(key, shared, key.length);
     let low = 0;
     for (let high = this.#count; low < high;) {
       const middle = (low + high) >>> 1;
-      const other = view.getUint32(shared + middle * WORD_BYTES);
+      const other = view.getUint32(this.#headAt(middle));
       if (head === other ? this.#isBelow(key, middle) : head < other) high = middle;
       else low = middle + 1;
     }
@@ -114,6 +138,12 @@ export class KeyCover {
     }
     return false;
   }
+}
+
+function sharedLength(one: string, other: string): number {
+  let length = 0;
+  while (length < one.length && one[length] === other[length]) length++;
+  return length;
 }
 
 /** Returns the first four bytes as a number that sorts as they do. Missing bytes count as 0. */
