@@ -3,21 +3,22 @@ import { test } from "node:test";
 import { CANARIES, type Canary } from "./test/canaries.ts";
 import { buildSimulator, replaceOnce } from "./test/canary-bundle.ts";
 
-/** Returns the first seed that finds the bug, or undefined if none does. */
+/**
+ * Returns the number of seeds that were needed to find the bug, or undefined if it was not found.
+ */
 async function seedsUntilFound({
   edits,
   profile,
   seedsMax,
-  firstSeed = 1,
-}: Canary): Promise<{ readonly seed: number; readonly finding: string } | undefined> {
+}: Canary): Promise<{ readonly seeds: number; readonly finding: string } | undefined> {
   const { simulate, close } = await buildSimulator(edits);
   try {
-    for (let seed = firstSeed; seed < firstSeed + seedsMax; seed++) {
+    for (let seed = 1; seed <= seedsMax; seed++) {
       try {
         // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
         await simulate({ seed, profile });
       } catch (error) {
-        return { seed, finding: String(error).split("\n", 1)[0] ?? "" };
+        return { seeds: seed, finding: String(error).split("\n", 1)[0] ?? "" };
       }
     }
     return undefined;
@@ -30,7 +31,7 @@ for (const canary of CANARIES) {
   test(`the simulator finds the planted bug: ${canary.name}`, async (context) => {
     const found = await seedsUntilFound(canary);
     assert.ok(found !== undefined, `not found in ${canary.seedsMax} seeds`);
-    context.diagnostic(`seed ${found.seed}: ${found.finding}`);
+    context.diagnostic(`seed ${found.seeds}: ${found.finding}`);
   });
 }
 

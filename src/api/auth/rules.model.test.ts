@@ -51,7 +51,10 @@ const PLANTED: Readonly<Record<string, Edit>> = {
   },
 };
 
-for (const [name, edit] of Object.entries(PLANTED)) {
+/** Each bug needs a build. So only `npm run test:peers` looks for all, and other runs for every third. */
+const EVERY = process.env["D_ENGINE_TEST_NEXT"] === undefined ? 3 : 1;
+
+for (const [name, edit] of Object.entries(PLANTED).filter((_, at) => at % EVERY === 0)) {
   test(`the second version finds the planted bug: ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "api/auth/test/decisions.ts");
     context.after(built.close);

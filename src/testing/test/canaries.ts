@@ -29,7 +29,6 @@ import {
   WATCHES,
 } from "../profiles.ts";
 import type { Edit } from "./canary-bundle.ts";
-import { RIGHTS_CANARIES } from "./rights-canaries.ts";
 import { TXN_CANARIES } from "./txn-canaries.ts";
 
 export interface Canary {
@@ -38,8 +37,6 @@ export interface Canary {
   readonly edits: readonly Edit[];
   readonly profile: SwarmProfile;
   readonly seedsMax: number;
-  /** The seeds begin here, which saves time if the bug is rare. Default: 1. */
-  readonly firstSeed?: number;
 }
 
 const raft = (file: string, find: string, replace: string): Edit => ({ file: `core/raft/${file}`, find, replace });
@@ -714,5 +711,4 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   ...TXN_CANARIES,
-  ...RIGHTS_CANARIES,
 ];

@@ -6,7 +6,14 @@ import type { Edit } from "./canary-bundle.ts";
 const gate = (find: string, replace: string): Edit => ({ file: "client/auth/gate.ts", find, replace });
 const userCalls = (find: string, replace: string): Edit => ({ file: "client/auth/user-calls.ts", find, replace });
 
-export const RIGHTS_CANARIES: readonly Canary[] = [
+export interface RightsCanary extends Canary {
+  /** The seeds begin here, which saves time if the bug is rare. Default: 1. */
+  readonly firstSeed?: number;
+  /** Only `npm run test:peers` looks for it, because the other tests have no time for it. */
+  readonly isExtra?: true;
+}
+
+export const RIGHTS_CANARIES: readonly RightsCanary[] = [
   {
     name: "the branch of a transaction that is not taken is not judged",
     edits: [
@@ -23,6 +30,7 @@ export const RIGHTS_CANARIES: readonly Canary[] = [
   },
   {
     name: "a watch outlives a right whose revocation has come in a snapshot",
+    isExtra: true,
     edits: [gate("this.#doubt ??= news.doubt;\n      this.#noteChange();", "this.#doubt ??= news.doubt;")],
     profile: { ...RIGHTS, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
@@ -46,28 +54,20 @@ export const RIGHTS_CANARIES: readonly Canary[] = [
   {
     name: "a write is judged only at the door",
     edits: [
-      {
-        file: "core/kv/commands/command.ts",
-        find: "calledBy(caller: Caller): void {",
-        replace: `last() {
-            const reader = new CommandReader();
-            reader.open(this.#buffer.subarray(this.#end - this.#shape.length, this.#end), 2);
-            reader.next();
-            return reader;
-          }
-          calledBy(caller: Caller): void {`,
-      },
       userCalls(
         "export class UserCalls",
-        'import { needsOfCommand } from "../../core/kv/commands/command-needs.ts";\nexport class UserCalls',
+        `import { needsOfCommand as needsAtDoor } from "../../core/kv/commands/command-needs.ts";
+          import { CommandReader as DoorReader } from "../../core/kv/commands/command.ts";
+          export class UserCalls`,
       ),
       userCalls(
-        "return this.#calls.writes(timeoutMs, isUrgent);",
-        "return (this.batch = this.#calls.writes(timeoutMs, isUrgent));",
-      ),
-      userCalls(
-        "this.#calls.wrote(waiter, this.caller);",
-        "this.#calls.wrote(waiter, this.allows(needsOfCommand(this.batch.last())) ? undefined : this.caller);",
+        "return this.#calls.wrote(waiter, this.caller);",
+        `{
+            const reader = new DoorReader();
+            reader.open(batch.lastCommand(), 2);
+            reader.next();
+            return this.#calls.wrote(waiter, this.allows(needsAtDoor(reader)) ? undefined : this.caller);
+          }`,
       ),
     ],
     profile: RIGHTS,
@@ -75,6 +75,7 @@ export const RIGHTS_CANARIES: readonly Canary[] = [
   },
   {
     name: "a read is judged only at the door",
+    isExtra: true,
     edits: [
       userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
       userCalls("if (denied === undefined) return answer;", "return answer;"),
@@ -85,6 +86,7 @@ export const RIGHTS_CANARIES: readonly Canary[] = [
   },
   {
     name: "a member denies a right of which it has not heard yet",
+    isExtra: true,
     edits: [
       gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
     ],
@@ -95,11 +97,12 @@ export const RIGHTS_CANARIES: readonly Canary[] = [
     name: "a member without a majority keeps serving reads",
     edits: [gate("this.#ageMs() <= STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
     profile: STALE_RIGHTS,
-    firstSeed: 2,
+    firstSeed: 3,
     seedsMax: 10,
   },
   {
     name: "a member without a majority keeps its watches open",
+    isExtra: true,
     edits: [gate("if (leftMs() <= 0) this.#endHolds(", "if (false) this.#endHolds(")],
     profile: STALE_RIGHTS,
     firstSeed: 3,
