@@ -27,8 +27,8 @@ export type WatchCall = DuplexStream<WireWatchRequest, ServiceAnswer<"etcdserver
 /** The number of watches on one stream. Further ones are refused. */
 export const STREAM_WATCHES_MAX = 65_536;
 /**
- * The number of responses that may wait while a long one is sent. A client that makes more requests
- * does not read the answers.
+ * The number of responses that may wait behind a long one, or behind one that is not known yet. A
+ * client that makes more requests does not read the answers.
  */
 const HELD_MAX = 100_000;
 /** How long a client may take to read one piece of a long response. */
@@ -118,6 +118,8 @@ export class WatchStream {
 
   #onRequest(request: WireWatchRequest): void {
     if (this.#isEnded) return;
+    // All answers wait behind a watch whose rights are not known yet.
+    if (this.#unanswered.length - this.#answered >= HELD_MAX) return this.fail(etcdError("tooManyRequests"));
     const { create_request: create, cancel_request: cancel, progress_request: progress } = request;
     if (create !== undefined) this.#create(create);
     else if (cancel !== undefined) this.#cancel(cancel.watch_id);

@@ -209,6 +209,10 @@ export class UserCalls extends CallSender implements WatchRights {
     return !this.#isClosed && this.#gate.allows(this.caller, needs);
   }
 
+  seemsDenied(needs: readonly Need[]): boolean {
+    return !this.#gate.isInDoubt && this.#gate.refusal(this.caller, needs) !== undefined;
+  }
+
   async admit(needs: readonly Need[]): Promise<void> {
     await this.#gate.admit(this.caller, needs).catch((error: unknown) => {
       throw this.#noted("Watch", needs, error);

@@ -95,6 +95,21 @@ test("a watch gets the write that follows it at once, and ends before the first 
   await next;
 });
 
+test("a watch that is denied never reaches the node, and one whose right was granted elsewhere does", async (t) => {
+  const cluster = await openCluster(t);
+  const leader = await cluster.leader();
+  const follower = cluster.engines.find((engine) => !engine.isLeader())!;
+  const user = follower.as("u");
+  await user.get("r/a");
+  cluster.link(leader.name, follower.name, { delayMs: 300 });
+  await leader.auth.grantPermission("team", { access: "read", target: "new" });
+  const [denied, granted] = [user.watch("secret"), user.watch("new")];
+  assert.match(await follower.metrics(), /^etcd_debugging_mvcc_watcher_total 0$/m);
+  await assert.rejects(denied.ready(), DENIED);
+  await granted.ready();
+  assert.match(await follower.metrics(), /^etcd_debugging_mvcc_watcher_total 1$/m);
+});
+
 test("a lease is judged by all of its keys, also when it has many", async (t) => {
   const { engine, user } = await open(t);
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });

@@ -101,8 +101,11 @@ export class FeedMember {
       return;
     }
     this.#isOpen = true;
-    if (this.#rights !== undefined) this.#judge(this.#rights);
-    if (!this.#isOpen) return;
+    if (this.#rights === undefined) this.#joinFeed();
+    else this.#judge(this.#rights);
+  }
+
+  #joinFeed(): void {
     const { fromRevision, initial } = this.#order;
     // In the past, readers that take one message after another would only lose each other's pace.
     const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
@@ -130,10 +133,12 @@ export class FeedMember {
       try {
         this.#releaseRights = rights.holdWatch(needs, deny);
       } catch (error) {
-        deny(error);
+        return deny(error);
       }
-      return;
+      return this.#joinFeed();
     }
+    // A watch that will probably be denied must cost the node nothing, because strangers can ask for it.
+    const isPutOff = rights.seemsDenied(needs);
     const waiting = new WaitingReader(reader);
     this.reader = waiting;
     this.#releaseRights = () => (isWanted = false);
@@ -144,9 +149,12 @@ export class FeedMember {
       this.#releaseRights = rights.holdWatch(needs, deny);
       this.reader = reader;
       waiting.replay(reader);
-      this.wake();
+      if (!isPutOff) return this.wake();
+      this.#joinFeed();
+      if (this.#askedAt !== undefined) this.feed?.requestProgress(this.#askedAt);
     };
     rights.admit(needs).then(onAdmitted).catch(deny);
+    if (!isPutOff) this.#joinFeed();
   }
 
   close(): void {

@@ -6,14 +6,17 @@ import type { WatchReader } from "./feed-member.ts";
 /** The rights of one caller. auth/gate.ts describes the methods. */
 export interface WatchRights {
   allows(needs: readonly Need[]): boolean;
+  /** Tells whether the accounts are known, and deny this. A right may just have been granted elsewhere. */
+  seemsDenied(needs: readonly Need[]): boolean;
   admit(needs: readonly Need[]): Promise<void>;
   /** Holds the rights, and counts the watch. Throws OVERLOADED if its user or a prefix may have no more. */
   holdWatch(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void;
 }
 
 /**
- * Stands in for the reader of a watch whose rights are not known yet. The watch is opened at once, so
- * that it misses no write that its caller makes next. But its reader learns nothing until replay().
+ * Stands in for the reader of a watch whose rights are not known yet. Unless it seems denied, the
+ * watch is opened at once, so that it misses no write that its caller makes next. But its reader learns
+ * nothing until replay().
  */
 export class WaitingReader implements WatchReader {
   readonly gathers: boolean;

@@ -31,6 +31,7 @@ export const canRun = (program: string, argument = "--version"): boolean =>
  * `directory`. Without Go, the system's etcd stands in. Returns undefined if there is none.
  */
 export function findEtcd(directory: string): Side | undefined {
+  // oxlint-disable-next-line node/no-process-env -- the tests name their etcd in the same way
   const named = process.env["NEWEST_ETCD"];
   if (named !== undefined) return { name: "etcd", program: named };
   const built = path.join(directory, "etcd-peer");

@@ -102,6 +102,7 @@ export class SimpleAccounts {
         if (grants) this.#roles.set(change.role, without(change.key, change.end));
         break;
       case "logIn":
+      case "setLimits":
         break;
     }
   }
