@@ -101,6 +101,7 @@ export class SimpleAccounts {
       case "revokePermission":
         if (grants) this.#roles.set(change.role, without(change.key, change.end));
         break;
+      case "setLimits":
       case "logIn":
       case "setLimits":
         break;

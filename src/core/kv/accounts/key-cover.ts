@@ -111,12 +111,12 @@ export class KeyCover {
     const view = this.#view;
     const shared = this.#prefixBytes;
     if (this.#count === 0 || key.length < this.#stemBytes) return 0;
+    const bit = this.#bitOfStem(key, shared);
+    if ((view.getUint8(shared + (bit >>> 3)) & (1 << (bit & 7))) === 0) return 0;
     for (let i = 0; i < shared; i++) {
       const difference = i < key.length ? key[i]! - view.getUint8(i) : -1;
       if (difference !== 0) return difference < 0 ? 0 : this.#count;
     }
-    const bit = this.#bitOfStem(key, shared);
-    if ((view.getUint8(shared + (bit >>> 3)) & (1 << (bit & 7))) === 0) return 0;
     const head = headOf(key, shared, key.length);
     let low = 0;
     for (let high = this.#count; low < high;) {
