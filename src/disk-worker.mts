@@ -1,2 +1,4 @@
-/** What a disk's thread runs. The build puts a file in its place that needs no other. */
+/**
+ * A disk's thread starts with this file. The build puts a file in its place that needs no other.
+ */
 import "./storage/thread/disk-worker.ts";

@@ -4,7 +4,7 @@
  * docs/errors.md lists causes and cures.
  */
 
-/** What each code has in `details`. */
+/** Gives the type of `details` for each code. */
 export interface ErrorDetails {
   /** The call can never work as it is. */
   INVALID_ARGUMENT: { readonly argument: string; readonly reason: string };
@@ -111,9 +111,9 @@ export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
   }
 
   /**
-   * True if the same call may succeed later, and repeating it cannot do anything twice. That is so
-   * for UNAVAILABLE, TIMEOUT and OVERLOADED, unless the write may have happened, the node has
-   * stopped for good, or the call asks for more than one answer can hold.
+   * Tells whether the same call may succeed later, and repeating it cannot do anything twice. That
+   * is so for UNAVAILABLE, TIMEOUT and OVERLOADED, unless the write may have happened, the node
+   * has stopped for good, or the call asks for more than one answer can hold.
    */
   get isRetryable(): boolean {
     const error = this as AnyEngineError;

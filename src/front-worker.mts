@@ -1,2 +1,5 @@
-/** What the thread of a server's front end runs. The build puts a file in its place that needs no other. */
+/**
+ * The thread of a server's front end starts with this file. The build puts a file in its place
+ * that needs no other.
+ */
 import "./server/threads/front-worker.ts";

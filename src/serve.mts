@@ -1,2 +1,5 @@
-/** What `d-engine serve` runs. The build puts a file in its place that runs a prepared script. */
+/**
+ * `d-engine serve` starts with this file. The build puts a file in its place that runs a prepared
+ * script.
+ */
 import "./cli/serving/serve-main.ts";

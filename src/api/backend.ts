@@ -352,12 +352,12 @@ class BackendNode {
     return this.#engine.health().reasons;
   }
 
-  /** False if the node has failed or was closed. */
+  /** Tells whether the node runs: it has not failed, and was not closed. */
   get live(): boolean {
     return this.#engine.health().live;
   }
 
-  /** True if this member has no space left. */
+  /** Tells whether this member has no space left. */
   get full(): boolean {
     return this.#engine.state.kind === "full";
   }
@@ -368,7 +368,10 @@ class BackendNode {
     return this.full ? [memberId, ...fullMembers] : fullMembers;
   }
 
-  /** True if the data differ from those of the majority, or if the node has failed for a corrupt file. */
+  /**
+   * Tells whether the data differ from those of the majority, or if the node has failed for a
+   * corrupt file.
+   */
   get corrupt(): boolean {
     const { state } = this.#engine;
     return state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");

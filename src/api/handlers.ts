@@ -33,7 +33,8 @@ export type ServiceHandlers<Service extends ServiceName> = {
 
 /** A method that is served. */
 export interface ServedMethod {
-  // oxlint-disable-next-line typescript/no-explicit-any -- requests and responses of one method agree; a table of all cannot say so
+  // The request and the response of one method agree.
+  // oxlint-disable-next-line typescript/no-explicit-any -- a table of all cannot say so
   readonly method: Method<any, any>;
   readonly kind: MethodKind;
   readonly request: MessageName;

@@ -70,7 +70,7 @@ export class RangePages {
     return new RangePages(request, await source.page({ request, bytesMax, isCounted: true, skip: 0 }), source);
   }
 
-  /** True if the first page is the whole range. Then close() is not needed. */
+  /** Tells whether the first page is the whole range. Then close() is not needed. */
   get isWhole(): boolean {
     return !isCut(this.#request, this.first);
   }

@@ -2,5 +2,5 @@
 
 /** The version in the answers to Status and /version. */
 export const ETCD_VERSION = "3.6.0";
-/** The same without its last part, as etcd gives cluster versions. */
+/** The version of the cluster lacks the last part, as it does in etcd. */
 export const ETCD_CLUSTER_VERSION = "3.6";

@@ -1,6 +1,6 @@
 /**
- * What a command consists of: its entry in the table of command lines, and the function that runs
- * it.
+ * Defines a command: its entry in the table of command lines, and the function that runs it. The
+ * option --output is here too, which chooses the format of every answer: text or JSON.
  */
 import { addAbortSignal, type Readable } from "node:stream";
 import type { CommandLine, CommandSpec, OptionSpec } from "./command-line.ts";

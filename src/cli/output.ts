@@ -1,4 +1,7 @@
-/** Formats what commands print: text for people, and JSON for programs. */
+/**
+ * Turns bytes, key-values, tables and sizes into what commands print. command.ts chooses the
+ * format of the output.
+ */
 import { decodeText } from "../host/text.ts";
 import type { ProtoMessage } from "../api/schema/messages.ts";
 

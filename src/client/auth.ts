@@ -36,7 +36,10 @@ export interface AuthStatus {
   readonly revision: number;
 }
 
-/** Who has limits. A prefix has 1 to 256 bytes. In answers it is text if it is UTF-8. */
+/**
+ * Names the user or the prefix that has limits. A prefix has 1 to 256 bytes. In answers it is text
+ * if it is UTF-8.
+ */
 export type LimitsOf = { readonly user: string } | { readonly prefix: Key };
 
 /** The limits of a user or a prefix. All are whole numbers. What is left out has no limit. */
@@ -77,8 +80,8 @@ export interface LimitStatus {
  */
 export interface Auth {
   /**
-   * From now on, the clients of all servers must log in. Rejects with REFUSED unless the user "root"
-   * exists and has the role "root". While auth is on, neither can be taken away.
+   * Turns auth on, so that the clients of all servers must log in. Rejects with REFUSED unless the
+   * user "root" exists and has the role "root". While auth is on, neither can be taken away.
    */
   enable(options?: CallOptions): Promise<void>;
   /** Lets everybody do everything again. All tokens become bad. */

@@ -1,4 +1,4 @@
-/** What a client can learn about its cluster, and what an operator can do with it. */
+/** Defines what a client can learn about its cluster, and what an operator can do with it. */
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { CertificateStatus, FeatureLevelState } from "../node/context/boundary.ts";
@@ -132,7 +132,10 @@ export interface Status {
    * files.
    */
   readonly diskBytes: number;
-  /** False if a power cut can lose acknowledged writes, as with `unsafeNoFsync` and "memory:". */
+  /**
+   * It is false if a power cut can lose acknowledged writes, as with `unsafeNoFsync` and
+   * "memory:".
+   */
   readonly durable: boolean;
   /**
    * Contains "NOSPACE" while writes that make the data grow are refused, and "CORRUPT" while the data

@@ -27,7 +27,8 @@ export interface Held extends AsyncDisposable {
 
 export interface LeaseOptions extends CallOptions {
   /**
-   * From 1 to 9,000,000,000,000. With `keepAlive` it must be at least three times `heartbeatMs`.
+   * The time to live is from 1 to 9,000,000,000,000 ms. With `keepAlive` it must be at least three
+   * times `heartbeatMs`.
    */
   readonly ttlMs: number;
   /** The default is a random id. Rejects with ALREADY_EXISTS if somebody has this id. */

@@ -35,8 +35,8 @@ export type Match<T> = T | { readonly not: T } | { readonly lessThan: T } | { re
  */
 export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) & {
   /**
-   * True if the key must exist, and false if it must not. For a range, true means that it has at
-   * least one key, and false that it has none.
+   * It is true if the key must exist, and false if it must not. For a range, true means that it
+   * has at least one key, and false that it has none.
    */
   readonly exists?: boolean;
   readonly version?: Match<number>;

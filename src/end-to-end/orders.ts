@@ -63,7 +63,7 @@ export interface WatchedSoFar {
 }
 
 /**
- * What a holder learns about its lease directly after it has blocked its own thread, before
+ * A holder learns this about its lease directly after it has blocked its own thread, before
  * anything else runs in that thread.
  */
 export interface StillHeld {

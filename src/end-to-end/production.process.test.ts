@@ -77,7 +77,8 @@ const ready = (members: readonly Program[]): Promise<unknown> =>
 
 async function stop(members: readonly Program[]): Promise<void> {
   for (const { child } of members) child.kill("SIGTERM");
-  for (const { ended, stderr } of members) assert.equal(await ended, 0, stderr); // oxlint-disable-line no-await-in-loop -- they end together
+  // oxlint-disable-next-line no-await-in-loop -- they end together
+  for (const { ended, stderr } of members) assert.equal(await ended, 0, stderr);
 }
 
 test(
@@ -85,7 +86,8 @@ test(
   { skip, timeout: 300_000 },
   async (context) => {
     const machines = await Machines.of(context);
-    for (const command of commandsOf("TLS between members")) await machines.run(command); // oxlint-disable-line no-await-in-loop -- in their order
+    // oxlint-disable-next-line no-await-in-loop -- in their order
+    for (const command of commandsOf("TLS between members")) await machines.run(command);
     const unit = blockOf("systemd", "ini");
     const [, words = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
     const settings = blockOf("systemd", "yaml");
@@ -116,7 +118,8 @@ test(
     for (const member of numbers) {
       const data = machines.here("/var/lib/d-engine/member", member);
       renameSync(data, `${data}-aside`);
-      await machines.run(restore.replace("--name n1", `--name n${member}`), member); // oxlint-disable-line no-await-in-loop -- one after the other
+      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      await machines.run(restore.replace("--name n1", `--name n${member}`), member);
     }
     const restored = start();
     await ready(restored);
@@ -184,7 +187,8 @@ test(
     assert.equal(set.spec.podManagementPolicy, "Parallel");
 
     const machines = await Machines.of(context);
-    for (const command of commandsOf("Kubernetes")) await machines.run(command); // oxlint-disable-line no-await-in-loop -- in their order
+    // oxlint-disable-next-line no-await-in-loop -- in their order
+    for (const command of commandsOf("Kubernetes")) await machines.run(command);
     const startPod = (pod: number): Program => {
       const member = pod + 1;
       const name = `${set.metadata.name}-${pod}`;

@@ -13,7 +13,7 @@ const FIRST_PORT = 10_000;
 const LAST_PORT = 32_000;
 const TRIES_MAX = 1_000;
 
-/** What freePorts() has answered. */
+/** Remembers the ports that freePorts() has returned, so that none is returned twice. */
 const given = new Set<number>();
 
 /** Ports on which nobody listens, others each time. */

@@ -25,7 +25,7 @@ const FAILED_MS = 500;
 const PASSING: ReadonlySet<string | undefined> = new Set(["ENOSPC", "EDQUOT"]);
 const NEWLINE = 10;
 
-/** What an output tells its owner. */
+/** An output reports to its owner through this listener. */
 export interface LineOutputListener {
   /** This many of the bytes that were added are written now. */
   onWritten(bytes: number): void;

@@ -16,14 +16,14 @@ import type { StoredSoFar } from "./stored/stored-state.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import type { ReplicatedState, StateHost } from "./context/replicated-state.ts";
 
-/** What an empty state stands for: the founding configuration. */
+/** An empty state stands for the first entry, which is the founding configuration. */
 const FOUNDED = { index: 1, clockMs: 0 };
 
 export interface OpenedState {
   readonly state: ReplicatedState;
-  /** What checks between turns look at. */
+  /** Checks between turns look at these key-value data. */
   readonly kv: KvState | undefined;
-  /** What a record store held of the state when it was read. */
+  /** Says what a record store held of the state when it was read. */
   readonly stored: StoredSoFar | undefined;
 }
 
@@ -31,12 +31,9 @@ export interface OpenStateOptions {
   readonly environment: Environment;
   readonly options: NodeOptions;
   readonly storage: Storage;
-  /**
-   * undefined: there is no snapshot. One that is yet to be founded has one where it begins with a
-   * backup.
-   */
+  /** Describes the member's log. It is undefined if no log has been begun yet. */
   readonly log: RecoveredLog | undefined;
-  /** How much of the data is built, from 0 to 1. */
+  /** Is told how much of the data is built, from 0 to 1. */
   onProgress(done: number): void;
 }
 

@@ -72,7 +72,7 @@ export class StatusReport {
     this.#parts = parts;
   }
 
-  /** True if the cluster has removed this member. That is for good. */
+  /** Tells whether the cluster has removed this member. That is for good. */
   get isRemoved(): boolean {
     return this.#removed;
   }

@@ -46,7 +46,9 @@ const LACKING: Readonly<Record<string, string>> = {
   "a backup has everything": "maintenance.backup",
   "a key with a time to live": "ttlMs of a key",
 };
-/** The same for Debian's 3.4.23, whose answers to requests for progress cannot be trusted. */
+/**
+ * Debian's etcd 3.4.23 lacks more, because its answers to requests for progress cannot be trusted.
+ */
 const LACKING_IN_3_4 = {
   ...LACKING,
   "a watch reports its progress": "watch.requestProgress",

@@ -18,7 +18,7 @@ export const REQUEST_HEAD_BYTES = 128;
 
 /** The stream below the link. */
 export interface CallStream {
-  /** See MemberLink. */
+  /** This number changes whenever something arrives, also a part of a message. */
   readonly heard: number;
   send(request: Request): void;
   close(): void;

@@ -54,7 +54,7 @@ const clock = new TurnClock();
 class CountedCall implements LaterListener {
   readonly #counts: CallCounts;
   readonly #method: number;
-  /** Undefined for streams, because their clients decide how long they take. */
+  /** It is undefined for streams, because their clients decide how long they take. */
   readonly #beganAt: number | undefined;
 
   constructor(counts: CallCounts, method: number, beganAt: number | undefined) {

@@ -40,18 +40,18 @@ export interface ServerTlsOptions {
    * `requireClientCert`.
    */
   readonly certNames?: readonly string[] | undefined;
-  /** The same as in node:tls. Default: what Node.js prefers, from TLS 1.2 on. */
+  /** Lists the ciphers as node:tls does. Default: what Node.js prefers, from TLS 1.2 on. */
   readonly ciphers?: string | undefined;
   readonly minVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
   readonly maxVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
 }
 
-/** What is served besides gRPC, and who may use it. */
+/** These options say what is served besides gRPC, and who may use it. */
 export interface HttpOptions {
   readonly allowedHosts?: readonly string[] | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
   readonly gateway?: boolean | undefined;
-  /** Who may read /metrics while auth is on. Default "open". */
+  /** Says who may read /metrics while auth is on. Default "open". */
   readonly metrics?: MetricsAccess | undefined;
 }
 

@@ -57,7 +57,7 @@ function open(context: TestContext, address: string, initialWindowSize: number):
   return session;
 }
 
-/** What the clients of an attack have seen of the server. */
+/** Records what the clients of an attack have seen of the server. */
 class Seen {
   /** The number of answers that have begun, and of which nothing was read. */
   answers = 0;

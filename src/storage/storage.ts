@@ -51,8 +51,8 @@ export interface StoreHeader {
   /** The length of all pages together, in bytes (image.ts). */
   readonly pageBytes: number;
   /**
-   * True if the pages hold the whole state, as a stream. False if the store holds records, and the
-   * pages hold only the rest of the state.
+   * It is true if the pages hold the whole state, as a stream. It is false if the store holds
+   * records, and the pages hold only the rest of the state.
    */
   readonly isImage: boolean;
 }
@@ -139,7 +139,7 @@ export interface Storage extends LogStore {
   /** How long the last fdatasync took, in milliseconds. */
   readonly syncMs: number;
   /**
-   * True if the disk has no space. The log then uses space that it reserved for this case.
+   * It is true if the disk has no space. The log then uses space that it reserved for this case.
    * `reserveBytes` of it are left, so the node should only write what it must. If a write does not
    * fit there either, the storage fails.
    */

@@ -1,7 +1,7 @@
 /**
- * What a seed does to its cluster. Each seed draws which kinds of faults there are, and how often
- * they come. A run in which everything fails at once finds little, because little gets done between
- * the faults. Many runs with a few kinds each find more.
+ * Plans the faults that a seed brings to its cluster. Each seed draws which kinds of faults there
+ * are, and how often they come. A run in which everything fails at once finds little, because
+ * little gets done between the faults. Many runs with a few kinds each find more.
  */
 import type { SimRandom } from "./simulated/sim-random.ts";
 import type { LeasePromises } from "./checkers/lease-history.ts";

@@ -16,7 +16,7 @@ const EXPECTED: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["REFUSED", "TIMEOUT
 
 /** Each simulation has one. */
 export class Operator {
-  /** What was done, and how often. */
+  /** Counts how often the operator has done each thing. */
   readonly counts: { announced: number; moved: number; notMoved: number } = { announced: 0, moved: 0, notMoved: 0 };
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;

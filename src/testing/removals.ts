@@ -28,7 +28,7 @@ export class Removals {
     this.#onFinding = onFinding;
   }
 
-  /** True if no removal is under way, and every node knows all nodes as voters. */
+  /** Tells whether no removal is under way, and every node knows all nodes as voters. */
   get isWhole(): boolean {
     const { nodes } = this.#cluster;
     if (this.#asker !== undefined && nodes.some(({ process }) => process === this.#asker)) return false;

@@ -39,7 +39,7 @@ export interface SimulationResult {
   readonly operations: WorkloadCounts;
   readonly revisions: number;
   readonly faults: Readonly<Record<string, number>>;
-  /** False for a key whose second check was given up because its history is too long. */
+  /** It is false for a key whose second check was given up because its history is too long. */
   readonly isCrossChecked: boolean;
 }
 

@@ -14,7 +14,7 @@ import type { TimeDriver } from "./simulated/time-driver.ts";
 const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth"]);
 /** Methods of a lease or a collection that return at once, even after a crash. */
 const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
-/** The same for a view, which keeps its last state. */
+/** These methods of a view also return at once after a crash, because it keeps its last state. */
 const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
 /** Methods that return a handle at once. After a crash they throw. */
 const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace", "as"]);

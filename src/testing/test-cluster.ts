@@ -36,7 +36,7 @@ export interface TestClusterOptions {
 }
 
 export interface LinkFault {
-  /** From 0 to 1. */
+  /** This share of the frames is lost, from 0 to 1. */
   readonly lossRate?: number | undefined;
   readonly delayMs?: number | undefined;
   readonly duplicateRate?: number | undefined;

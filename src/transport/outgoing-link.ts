@@ -26,7 +26,7 @@ import { dial, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane } from "./transport.ts";
 
-/** What all links of a transport share. */
+/** All links of a transport share this context. */
 export interface LinkContext {
   readonly clock: Clock;
   readonly random: Random;
@@ -44,7 +44,7 @@ export interface LinkContext {
   lastCall(member: MemberId): PeerCall | undefined;
 }
 
-/** What a peer that has dialled this member has told of itself. */
+/** Holds what a peer has told of itself when it dialled this member. */
 export interface PeerCall {
   /** The address from which it has called. A socket in the file system has none. */
   readonly ip: string | undefined;
@@ -83,8 +83,9 @@ export class OutgoingLink {
   /** The target of the last dial. */
   #target: DialTarget | undefined;
   /**
-   * True if the last dial went to a place that only a call of the peer has shown. Somebody else may
-   * answer there. So a refusal says nothing about the peer, and the next place is tried at once.
+   * It is true if the last dial went to a place that only a call of the peer has shown. Somebody
+   * else may answer there. So a refusal says nothing about the peer, and the next place is tried
+   * at once.
    */
   #isGuess = false;
   /** The boot id of the process at the other end, while the link is up. */
@@ -352,7 +353,8 @@ export class OutgoingLink {
     const { clock, limits, random, resolver } = this.#context;
     for (const place of this.#places) if ("host" in place) resolver.refresh(place.host);
     this.#state = "waiting";
-    // Whoever answers at a place where the peer only might be says nothing about the peer.
+    // If the address was only a guess, somebody else may have answered. That says nothing about
+    // the peer.
     const problem = this.#isGuess ? this.#unknown : reason;
     if (problem !== undefined) {
       this.#lastFailure = problem;

@@ -8,7 +8,8 @@
  * If a look-up fails, the name keeps its earlier addresses. So a cluster continues to work without
  * its name server.
  */
-// oxlint-disable-next-line no-restricted-imports -- Resolver is c-ares on sockets of its own; what enters the thread pool is `lookup`.
+// Resolver is c-ares, which has sockets of its own.
+// oxlint-disable-next-line no-restricted-imports -- only `lookup` enters the thread pool
 import { Resolver } from "node:dns";
 import { isIP } from "node:net";
 import type { Clock, Timer } from "../host/clock.ts";

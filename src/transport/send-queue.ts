@@ -126,7 +126,7 @@ export class PeerSendQueue {
     return this.#pending[ORDER.indexOf(lane)] as number;
   }
 
-  /** True if the operating system has not taken all bytes of the socket yet. */
+  /** Tells whether the operating system has not taken all bytes of the socket yet. */
   get isWriting(): boolean {
     return this.#bytesInSocket > 0;
   }

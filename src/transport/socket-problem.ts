@@ -1,6 +1,6 @@
 /** Says in plain words why a connection to another member was not made, or broke. */
 
-/** What is known if the other side gives no reason. */
+/** This text is reported if the other side gives no reason. */
 export const CLOSED = "the other side closed the connection";
 const AUTHORITY = "its certificate is not from an authority that this member trusts";
 const NO_KEY = "it refuses the handshake: it may want a join key that this member lacks";

@@ -305,7 +305,7 @@ test("a member that names an old IP address is also tried where it has called fr
 test("if somebody else answers where a member has called from, its own address is tried at once", SOON, async (t) => {
   const other = await open(t, 3);
   const b = await open(t, 2);
-  // As behind a gateway: calls come from an address at which another member answers.
+  // Calls come from an address at which another member answers, as they do behind a gateway.
   b.hello = { ...b.hello, peerAddress: other.address.address };
   const a = await open(t, 1);
   const { cable, address } = await relay(t, b);

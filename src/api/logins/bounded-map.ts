@@ -1,6 +1,6 @@
 /** A map with keys of text that forgets its oldest entries when its keys need too much memory. */
 
-/** What an entry needs besides the characters of its key, in bytes. It is an estimate. */
+/** An entry needs this many bytes besides the characters of its key. It is an estimate. */
 const ENTRY_BYTES = 256;
 
 export class BoundedMap<V> {

@@ -45,8 +45,8 @@ export interface AuthOptions {
   /** The cost of the passwords that clients set, from 4 to 31. Default 10. */
   readonly bcryptCost?: number | undefined;
   /**
-   * What names the user of a call that has a verified certificate and no token: the common name,
-   * the first alternative name of one kind, or nothing. Default "cn".
+   * Chooses the name of the user when a call has a verified certificate and no token: the common
+   * name, the first alternative name of one kind, or nothing. Default "cn".
    */
   readonly certificateUser?: (typeof CERTIFICATE_USERS)[number] | undefined;
   /** Ends a stream with UNAVAILABLE when its token expires. Default false, as with etcd. */

@@ -22,7 +22,7 @@ import { SignedTokens } from "./signed-tokens.ts";
 import { SimpleTokens } from "./simple-tokens.ts";
 import { badToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
 
-/** Who makes a call. */
+/** A login says who makes a call. */
 export interface Login {
   readonly caller: Caller;
   /** When the streams of the call must end, in milliseconds of the wall clock, or Infinity. */

@@ -1,4 +1,4 @@
-/** What all kinds of tokens have in common. */
+/** Defines what all kinds of tokens have in common. */
 import type { Asker } from "../../client/auth/fair-turns.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { EngineError } from "../../errors.ts";

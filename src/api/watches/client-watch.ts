@@ -30,13 +30,13 @@ export class StreamWatch implements WatchReader {
   readonly takesParts: boolean;
   readonly #stream: WatchStream;
   readonly #idField: Uint8Array;
-  /** The same field, followed by the field that says that more follows. */
+  /** Holds the field with the id, followed by the field that says that more follows. */
   readonly #idAndMore: Uint8Array | undefined;
   readonly #isDeaf: boolean;
   readonly #watch: FeedMember;
   /** The long revision that is being counted or sent. */
   #long: LongRevision | undefined;
-  /** True while the watch is in the stream's list of watches to wake. */
+  /** It is true while the watch is in the stream's list of watches to wake. */
   isWaiting = false;
   #isAnswered = false;
   #isOpen = true;

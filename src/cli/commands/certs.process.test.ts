@@ -107,7 +107,7 @@ test(
     let isOver = false;
     const writing = (async () => {
       for (; !isOver; written += 1) {
-        // oxlint-disable-next-line no-await-in-loop -- each over a connection of its own, and one that fails is what is looked for
+        // oxlint-disable-next-line no-await-in-loop -- each has its own connection
         const put = await cluster.call("put", `k${written}`, "v");
         assert.equal(put.code, EXIT.done, put.stderr);
       }

@@ -120,7 +120,7 @@ const list: ProgramCommand = {
   run: async (line, world) => show((await openDirectory(line)).list(), line, world),
 };
 
-/** What the user must do after each step. */
+/** Tells the user what to do after each step. */
 const NEXT: Readonly<Record<string, string>> = {
   add: "ca.pem trusts the old and the new authority. Copy it to every member and client, then: d-engine certs authority use",
   use: "the new authority has signed all certificates. Copy cert.pem to every member and client, then: d-engine certs authority drop",

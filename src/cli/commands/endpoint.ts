@@ -134,7 +134,10 @@ export function statusJson({
 
 const HEALTH_KEY = encodeText("health");
 
-/** Whoever may not read the key makes another call that needs a majority. */
+/**
+ * Reads a key, which needs a majority. If the user may not read it, a linearizable list of the
+ * members does the same.
+ */
 async function askMajority(remote: Remote): Promise<void> {
   try {
     await remote.call("etcdserverpb.KV", "Range", { key: HEALTH_KEY });

@@ -19,7 +19,7 @@ export interface RunOptions {
   readonly stdin?: string | Uint8Array | Readable;
   readonly environment?: Readonly<Record<string, string>>;
   readonly signal?: AbortSignal;
-  /** True if `stdin` is a person at a terminal. */
+  /** It is true if `stdin` is a person at a terminal. */
   readonly isAtTerminal?: boolean;
   /** Is called with each piece of output. */
   readonly onPrint?: (text: string) => void;

@@ -1,6 +1,6 @@
 /**
- * What the audit log is told of a call, and the line that it makes of that. An event has no place
- * for a value, a password, a token or the text of an error. So none of them can reach a line.
+ * Defines the events of the audit log, and makes a line of each. An event has no place for a
+ * value, a password, a token or the text of an error. So none of them can reach a line.
  */
 import { dateOf } from "../../host/clock.ts";
 import { decodeText } from "../../host/text.ts";
@@ -28,7 +28,7 @@ export interface AuditEvent {
   readonly address: string | undefined;
   readonly operation: string;
   readonly keys?: readonly AuditKey[] | undefined;
-  /** What the call is about besides keys, such as a user, a role, a lease or a member. */
+  /** Names what the call is about besides keys, such as a user, a role, a lease or a member. */
   readonly about?: Readonly<Record<string, string>> | undefined;
   /** The revision of the data after the change. */
   readonly revision?: number | undefined;

@@ -16,7 +16,7 @@ const COLLECT_MS = 10;
 /** The places of the numbers that all threads share: bytes that wait, and lines that were dropped. */
 export const AUDIT_COUNT = { waitingBytes: 0, droppedLines: 1 } as const;
 
-/** What all threads have in common. It can be sent to another thread. */
+/** All threads share this part of the audit log. It can be sent to another thread. */
 export interface SharedAudit {
   readonly settings: AuditSettings;
   readonly counts: BigInt64Array;

@@ -15,7 +15,7 @@ import type { AuditSettings } from "./audit-options.ts";
 /** Lines that were dropped within this time are told in one line. */
 const TELL_MS = 1_000;
 
-/** What another thread needs to reach the writer. The port must be transferred. */
+/** Another thread reaches the writer through this link. The port must be transferred. */
 export interface AuditLink {
   readonly counts: BigInt64Array;
   readonly port: MessagePort;
@@ -24,7 +24,7 @@ export interface AuditLink {
 /** The settings of a thread. Only those of attached threads have a link. */
 export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
 
-/** What the audit log needs from its engine. */
+/** The engine gives these parts to its audit log. */
 export interface AuditParts {
   readonly clock: Clock;
   /** The name of this member. */

@@ -21,7 +21,7 @@ import type { AuditLog } from "../audit/audit-log.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import { refusalError } from "../calls/refusal-errors.ts";
 
-/** What is known of a call before it has ended. */
+/** Describes a call before it has ended. */
 interface Described extends Pick<AuditEvent, "operation" | "keys" | "about"> {
   /** The keys that are written if the comparisons hold, and if they do not. No keys mean no change. */
   readonly written?: { readonly success: readonly AuditKey[]; readonly failure: readonly AuditKey[] };

@@ -5,7 +5,7 @@
  */
 import { EngineError } from "../../errors.ts";
 
-/** Who asks for a piece of work. */
+/** An asker is somebody who waits for a piece of work. */
 export interface Asker {
   readonly source: string;
   /** Takes the work out of its queue. Work that has begun goes on. */

@@ -97,7 +97,10 @@ export class Gate {
     return this.#doubt === "none" && !isJudged(this.accounts, caller);
   }
 
-  /** True until a node that has just been opened knows whether auth is on (AccountsDoubt). */
+  /**
+   * Tells whether a node that has just been opened does not know yet if auth is on
+   * (AccountsDoubt).
+   */
   get isInDoubt(): boolean {
     return this.#doubt !== "none";
   }

@@ -1,6 +1,6 @@
 /**
- * What the calls of a client use to reach their node. Calls sends them as the application's, and
- * UserCalls (auth/user-calls.ts) judges them as a user's.
+ * The calls of a client reach their node through this interface. Calls sends them as the
+ * application's, and UserCalls (auth/user-calls.ts) judges them as a user's.
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import { AnswerReader, ReadBatch, READS_MAX } from "../../core/kv/reads/point-reads.ts";

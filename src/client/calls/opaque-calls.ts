@@ -24,7 +24,7 @@ interface Open {
   readonly batch: OpaqueBatch;
   readonly waiters: OpaqueWaiter[];
   readonly timeoutMs: number;
-  /** Undefined for commands. */
+  /** It is undefined for commands. */
   readonly consistency: Consistency | undefined;
 }
 

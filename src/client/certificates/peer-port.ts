@@ -6,9 +6,9 @@ import type { X509Certificate } from "node:crypto";
 import { certificatesOf } from "./certificate.ts";
 
 /**
- * Who is let in at the port for members. "anybody" has no check. "authority" is everybody with a
- * certificate of the members' authority. "members" is only those with an allowed name or with the
- * join key, and also stands for a node without such a port.
+ * Says who is let in at the port for members. "anybody" has no check. "authority" is everybody
+ * with a certificate of the members' authority. "members" is only those with an allowed name or
+ * with the join key, and also stands for a node without such a port.
  */
 export type PeerAdmission = "anybody" | "authority" | "members";
 

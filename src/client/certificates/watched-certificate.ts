@@ -147,7 +147,10 @@ function isOfFiles({ cert, key, ca, crl }: CertificateSource): boolean {
   return paths.length > 0 && !paths.some(isStream);
 }
 
-/** What was read from a pipe is gone. Reading it again would block this thread for ever. */
+/**
+ * Tells whether the path is a pipe, a socket or a device. What was read from those is gone.
+ * Reading it again would block this thread for ever.
+ */
 function isStream(path: string): boolean {
   try {
     const found = statSync(path);

@@ -1,6 +1,6 @@
 /**
- * What an engine knows about its node and its cluster: the state, the leader and the members. It
- * tells followers and the log when one of them changes.
+ * Keeps what an engine knows about its node and its cluster: the state, the leader and the
+ * members. It tells followers and the log when one of them changes.
  */
 import { AsyncResource } from "node:async_hooks";
 import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";

@@ -17,7 +17,8 @@ import type { EngineSettings } from "../options/engine-options.ts";
 import { openLocalEngine } from "./local-engine.ts";
 
 /**
- * What the other thread needs for attachEngine: plain data, and ports that must be transferred.
+ * Another thread passes this handle to attachEngine. It has plain data, and ports that must be
+ * transferred.
  */
 export interface EngineHandle {
   readonly port: MessagePort;

@@ -128,7 +128,7 @@ export interface SurvivorsCompared {
   readonly best: SurvivorReport;
   /** The voters that are not among the survivors, by name. */
   readonly missing: readonly MemberRecord[];
-  /** True if the survivors are a majority. Then their cluster only has to be started. */
+  /** It is true if the survivors are a majority. Then their cluster only has to be started. */
   readonly isMajority: boolean;
 }
 
@@ -188,7 +188,7 @@ function doubtOf({ hasWrongData, removedFrom }: Identity): string | undefined {
   return removedFrom === undefined ? undefined : "its cluster has removed it";
 }
 
-/** True if the new identity is in its place, and other files may not be. */
+/** Tells whether the new identity is in its place, and other files may not be. */
 function isHalfRecovered(directory: string): boolean {
   const { phase, restored } = foundedMember(directory) ?? {};
   return phase === "pending" && restored?.lostCluster !== undefined && existsSync(join(directory, NEXT));

@@ -235,7 +235,7 @@ export interface EngineSettings {
   readonly linkCertificate: LinkCertificate | undefined;
   /** Says whether links between members use TLS. */
   readonly isLinkSecure: boolean;
-  /** Who is let in at the port for members. Only the thread that opened the node has it. */
+  /** Says who is let in at the port for members. Only the thread that opened the node has it. */
   readonly peerAdmission?: PeerAdmission | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
   /** For an attached thread: the memory in which the member counts for limits (auth/limit-meters.ts). */

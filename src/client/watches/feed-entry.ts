@@ -17,7 +17,7 @@ const ENTRY_BYTES = 200;
 export interface SharedResponse {
   /** The place behind the last entry that it has. */
   readonly next: number;
-  /** True if no further entry can be added. */
+  /** It is true if no further entry can be added. */
   readonly isFull: boolean;
   readonly encoded: Uint8Array;
 }

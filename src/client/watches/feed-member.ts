@@ -16,8 +16,8 @@ import { WaitingReader, type WatchRights } from "./judged-watch.ts";
 /** Gets what a watch is sent. */
 export interface WatchReader {
   /**
-   * True for a reader that is sent several revisions together, and large ones as a whole. Each
-   * other reader takes one message of the node after another.
+   * It is true for a reader that is sent several revisions together, and large ones as a whole.
+   * Each other reader takes one message of the node after another.
    */
   readonly gathers: boolean;
   /** Tells whether the reader can take something. If not, it must call wake() as soon as it can. */
@@ -39,7 +39,7 @@ export interface WatchReader {
   onEnd(error: EngineError): void;
 }
 
-/** See WatchReader.take(). */
+/** WatchReader.take() returns this if the reader can take an entry only from a feed of its own. */
 export const READ_ALONE = -1;
 
 export class FeedMember {
@@ -53,7 +53,7 @@ export class FeedMember {
   #isRegistered = false;
   /** How many restores there had been when the revisions of this watch began. */
   #restores: number;
-  /** True if the watch has begun again after a restore. */
+  /** It is true if the watch has begun again after a restore. */
   isRestored = false;
   /**
    * The revision of the data when progress was asked for. Undefined if there is nothing to answer.
@@ -74,7 +74,7 @@ export class FeedMember {
   feed: WatchFeed | undefined = undefined;
   at = 0;
   isQueued = false;
-  /** True while the reader is not ready. */
+  /** It is true while the reader is not ready. */
   isBlocked = false;
   /** The reader needs more than the log had when it ended at this place. */
   waitsAt = -1;
@@ -88,7 +88,7 @@ export class FeedMember {
     this.#restores = watches.restores;
   }
 
-  /** True if there is something to take, or may be. */
+  /** Tells whether there is something to take, or may be. */
   get hasMore(): boolean {
     return this.feed !== undefined && this.at !== this.feed.head;
   }

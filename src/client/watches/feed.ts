@@ -40,7 +40,7 @@ export class WatchFeed {
   readonly id: number;
   readonly order: WatchOrder;
   readonly creditBytes: number;
-  /** True if the feed has caught up with the present. Else it reads history. */
+  /** It is true if the feed has caught up with the present. Else it reads history. */
   isLive = false;
   /** Other watches that want what this text says may join. It is undefined if nobody may. */
   key: string | undefined = undefined;
@@ -49,7 +49,7 @@ export class WatchFeed {
   /** The number of members whose readers gather. */
   #gathering = 0;
   #isRegistered = false;
-  /** True when nothing more comes from the node. */
+  /** It is true when nothing more comes from the node. */
   #isOver = false;
   /** The members that are sent something in this pass, in turns, and the index of the next one. */
   #queue: FeedMember[] = [];
@@ -121,7 +121,7 @@ export class WatchFeed {
     return this.#first + this.#log.length - this.#gone;
   }
 
-  /** True if more entries may come before the present ones are taken. */
+  /** Tells whether more entries may come before the present ones are taken. */
   get mayGrow(): boolean {
     return this.#owedBytes === 0 && !this.#isOver;
   }
@@ -134,7 +134,7 @@ export class WatchFeed {
     return Math.min(PORTION_BYTES_MAX, Math.floor(this.#watches.bytesMax / this.#watches.count));
   }
 
-  /** True if several watches read the same entries. */
+  /** Tells whether several watches read the same entries. */
   get hasMany(): boolean {
     return this.#members.size > 1;
   }
@@ -309,7 +309,7 @@ export class WatchFeed {
     return entry.response === undefined ? entry.bytes : entry.response.encoded.length;
   }
 
-  /** True if the log has what a reader that gathers wants to be sent together. */
+  /** Tells whether the log has what a reader that gathers wants to be sent together. */
   get #isPortion(): boolean {
     if (this.isLive || !this.mayGrow || this.#log.length - this.#gone >= PORTION_REVISIONS_MAX) return true;
     return this.#bytes >= this.portionBytes || this.#log.at(-1)!.watched.what !== "events";

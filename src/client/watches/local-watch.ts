@@ -19,7 +19,7 @@ type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;
 export class LocalWatch implements Watch, WatchReader {
   readonly gathers = false;
   readonly #signal: AbortSignal | undefined;
-  /** Undefined if the signal had aborted before the watch was opened. */
+  /** It is undefined if the signal had aborted before the watch was opened. */
   #member: FeedMember | undefined;
   /** The parts of an unfinished reset so far, and its revision. */
   #resetKvs: KeyValue[] = [];

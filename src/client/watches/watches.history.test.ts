@@ -50,7 +50,8 @@ test("a slow reader first gets the events that were already sent, and then COMPA
       return true;
     },
   );
-  // As much as the reader has credit for was on the way, although another reader was quicker.
+  // The node had sent all that the slow reader had credit for, although another reader was
+  // quicker.
   assert.ok(last - revision >= HISTORY, `${last - revision} revisions`);
 });
 

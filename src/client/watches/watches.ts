@@ -129,7 +129,7 @@ export class LocalWatches {
     return this.#context.ended ? new EngineError("CLOSED", "the engine is closed", {}) : undefined;
   }
 
-  /** True if the logs have no room for more. */
+  /** Tells whether the logs have no room for more. */
   get isFull(): boolean {
     return this.bytes > this.bytesMax;
   }

@@ -93,7 +93,10 @@ export interface Refusal {
   readonly of?: LimitSubject | undefined;
 }
 
-/** Who has a limit. A prefix has one character for each byte (mapKey). */
+/**
+ * Names the user or the prefix that has a limit. A prefix has one character for each byte
+ * (mapKey).
+ */
 export type LimitSubject = { readonly user: string } | { readonly prefix: string };
 
 /** Why a limit refuses a call. For "operationsLimit", `used` is the time to wait in milliseconds. */

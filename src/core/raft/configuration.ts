@@ -1,5 +1,5 @@
 /**
- * Who takes part in the cluster (Raft 6, thesis 4).
+ * A configuration says who takes part in the cluster (Raft 6, thesis 4).
  *
  * A configuration takes effect when its entry is appended to the log. It is taken back if that
  * entry is truncated. `outgoing` is empty except in a joint configuration. While it is not empty,
@@ -9,7 +9,7 @@
 /** The id of a member: 16 lower-case hex digits. */
 export type MemberId = string;
 
-/** What the cluster knows of one member. */
+/** Describes one member, as the cluster knows it. */
 export interface MemberRecord {
   readonly id: MemberId;
   readonly name: string;
@@ -27,7 +27,7 @@ export interface MemberRecord {
    * process that joins from its address becomes this member.
    */
   readonly incarnation: string;
-  /** True for a learner that is to become a voter. */
+  /** It is true for a learner that is to become a voter. */
   readonly promotable: boolean;
   /**
    * An operator has added the member. If it is promotable, it becomes a voter even if the number of
@@ -58,8 +58,8 @@ export interface Configuration {
   /** One record for each id above, sorted by id. */
   readonly members: readonly MemberRecord[];
   /**
-   * What all members know, so that it may be written to the log and sent. It never goes down. The
-   * levels themselves are the affair of the state machine (levels.ts).
+   * All members know this feature level, so its features may be written to the log and sent. It
+   * never goes down. The levels themselves are the affair of the state machine (levels.ts).
    */
   readonly featureLevel: number;
 }

@@ -1,6 +1,6 @@
 /**
- * What a member remembers between messages for its elections (Raft 5.2): its deadlines, the time
- * for which it refuses votes, and the votes of its present campaign.
+ * Holds what a member remembers between messages for its elections (Raft 5.2): its deadlines, the
+ * time for which it refuses votes, and the votes of its present campaign.
  */
 import type { MemberId } from "./configuration.ts";
 
@@ -20,7 +20,7 @@ export class ElectionState {
   stickyUntil: number;
   /** The answers to the present campaign. Only answers of voters are kept. */
   readonly votes: Map<MemberId, boolean> = new Map();
-  /** True if the leader asked this member for the present campaign. */
+  /** It is true if the leader asked this member for the present campaign. */
   transfer = false;
 
   constructor(stickyUntil: number) {

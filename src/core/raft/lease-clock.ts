@@ -72,7 +72,7 @@ export class LeaseClock {
   }
 }
 
-/** What the clocks of a machine show at one moment. */
+/** Holds the readings of a machine's clocks at one moment. */
 export interface MachineTime {
   /** The monotonic clock, and the name of the origin that it counts from. */
   readonly now: number;

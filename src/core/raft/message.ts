@@ -27,7 +27,7 @@ export interface RequestVote extends Envelope {
   readonly lastLogIndex: number;
   readonly lastLogTerm: number;
   /**
-   * True if the leader itself asked for this election (thesis 3.10). The receiver then votes
+   * It is true if the leader itself asked for this election (thesis 3.10). The receiver then votes
    * although it has heard from a leader.
    */
   readonly transfer: boolean;

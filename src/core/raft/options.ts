@@ -1,6 +1,6 @@
 /**
- * What a Raft object is given when it is made: the id of the member, what the disk remembers, the
- * timing and the bounds.
+ * Defines the options of a Raft object: the id of the member, what the disk remembers, the timing
+ * and the bounds.
  */
 import { assert } from "../assert.ts";
 import type { MemberId } from "./configuration.ts";
@@ -62,8 +62,8 @@ export interface RaftOptions {
    */
   readonly clockOrigin?: string | undefined;
   /**
-   * What is known of the lease clock in the last term of the recovered log. It is of use with
-   * `wallNow`.
+   * Holds what is known of the lease clock in the last term of the recovered log. It is of use
+   * with `wallNow`.
    */
   readonly clockMark?: ClockMark | undefined;
   /** The time of the wall clock at construction, in milliseconds. */

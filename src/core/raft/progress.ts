@@ -1,6 +1,6 @@
 /**
- * What the leader knows of one other member's log (Raft 5.3), and which messages to that member
- * are under way.
+ * Tracks what the leader knows of one other member's log (Raft 5.3), and which messages to that
+ * member are under way.
  *
  *   probe      one message at a time, until the place where the logs agree is found
  *   replicate  appends are pipelined: nextIndex runs ahead of matchIndex, within two bounds
@@ -19,7 +19,7 @@ export interface MemberProgress {
   readonly matchIndex: number;
   readonly nextIndex: number;
   readonly state: ProgressState;
-  /** True if the leader has heard from the member within the last election timeout. */
+  /** It is true if the leader has heard from the member within the last election timeout. */
   readonly active: boolean;
 }
 
@@ -56,8 +56,8 @@ export class Progress {
   /** The nextIndex of the entries that were asked from the disk, or 0 if none were. */
   logReadFrom = 0;
   /**
-   * True while a snapshot is on its way, whatever `state` says. No second snapshot is sent until
-   * the caller has reported how the first one ended.
+   * It is true while a snapshot is on its way, whatever `state` says. No second snapshot is sent
+   * until the caller has reported how the first one ended.
    */
   snapshotUnderWay = false;
   readonly inflight: Inflight;
@@ -121,8 +121,8 @@ export class Inflight {
   }
 
   /**
-   * True if no further append may be sent. The last message may exceed the bound in bytes, because
-   * an entry larger than the bound could otherwise never be sent.
+   * Tells whether no further append may be sent. The last message may exceed the bound in bytes,
+   * because an entry larger than the bound could otherwise never be sent.
    */
   get full(): boolean {
     return this.#messages >= this.#lastIndexes.length || this.#bytes >= this.#bytesMax;

@@ -11,7 +11,7 @@ import type { ReadState, Vote } from "./ready.ts";
 import { configurationOfLetters, idOf } from "./test/cluster.ts";
 
 // The loop begins here.
-/** What Raft needs from the program around it. */
+/** The program around Raft provides these things. */
 interface World {
   /** The monotonic clock and the wall clock, in milliseconds. */
   now(): number;

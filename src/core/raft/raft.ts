@@ -105,8 +105,8 @@ export class Raft {
   }
 
   /**
-   * True if this member leads, or has applied everything that was committed when it found its
-   * leader. A member that was away for long may lack much.
+   * Tells whether this member leads, or has applied everything that was committed when it found
+   * its leader. A member that was away for long may lack much.
    */
   get hasCaughtUp(): boolean {
     const { role, catchUp, appliedIndex } = this.#state;
@@ -155,9 +155,9 @@ export class Raft {
   }
 
   /**
-   * True while the state machine is wrong and is to be replaced by a snapshot of the leader, although
-   * the log needs none. The next snapshot that is installed ends it. Until then the caller applies
-   * nothing.
+   * Tells whether the state machine is wrong and is to be replaced by a snapshot of the leader,
+   * although the log needs none. The next snapshot that is installed ends it. Until then the
+   * caller applies nothing.
    */
   get wantsState(): boolean {
     return this.#state.wantsState;
@@ -167,7 +167,10 @@ export class Raft {
     this.#state.wantsState = wanted;
   }
 
-  /** True on a leader that has committed an entry of its own term, so that it may serve reads. */
+  /**
+   * Tells whether this member leads and has committed an entry of its own term, so that it may
+   * serve reads.
+   */
   get ready(): boolean {
     return this.#state.ready;
   }

@@ -1,5 +1,5 @@
 /**
- * What the caller has to do after a turn of Raft. The order is what keeps it safe:
+ * A Ready says what the caller has to do after a turn of Raft. The order is what keeps it safe:
  *
  * 1. `messages` may be sent at once. They promise nothing about this member's disk.
  * 2. `vote` and `entries` go to the log in one write. The writes are made in the order in which
@@ -78,7 +78,7 @@ export interface PersistedTo {
   readonly term: number;
 }
 
-/** What is known of the log when a member starts. */
+/** Describes the log that a member finds when it starts. */
 export interface RecoveredLog {
   readonly vote: Vote;
   /**

@@ -81,8 +81,8 @@ export class RaftState {
   /** A snapshot that the leader offers and that is ahead of this member. */
   pendingSnapshot: SnapshotMeta | undefined;
   /**
-   * True while the log on disk is being changed to name the snapshot. Nothing may enter the log in
-   * the meantime.
+   * It is true while the log on disk is being changed to name the snapshot. Nothing may enter the
+   * log in the meantime.
    */
   installingSnapshot = false;
 
@@ -99,7 +99,7 @@ export class RaftState {
   readStates: ReadState[] = [];
   logReads: LogRead[] = [];
   snapshotSends: SnapshotSend[] = [];
-  /** True if something happened in this turn after which there may be messages to send. */
+  /** It is true if something happened in this turn after which there may be messages to send. */
   flushNeeded = false;
 
   constructor(options: RaftOptions) {
@@ -145,14 +145,14 @@ export class RaftState {
   }
 
   /**
-   * True if the leader has committed an entry of its own term. It then knows everything that is
-   * committed (Raft 5.4.2, 8).
+   * Tells whether the leader has committed an entry of its own term. It then knows everything that
+   * is committed (Raft 5.4.2, 8).
    */
   get ready(): boolean {
     return this.role === "leader" && this.commitIndex >= this.termStartIndex;
   }
 
-  /** True if the current term and vote are on disk. */
+  /** Tells whether the current term and vote are on disk. */
   get votePersisted(): boolean {
     return this.#votePersisted;
   }

@@ -57,7 +57,10 @@ export type MemberOrder =
   | { readonly kind: "leave" }
   | CommonOrder;
 
-/** What a member tells of its watches. `compactRevision` is set if one ended with COMPACTED. */
+/**
+ * A member reports on its watches with these messages. `compactRevision` is set if one ended with
+ * COMPACTED.
+ */
 export type Told =
   | { readonly watch: number; readonly batch: WatchedBatch }
   | { readonly watch: number; readonly ended: string; readonly compactRevision: number | undefined };

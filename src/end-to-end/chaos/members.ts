@@ -19,7 +19,7 @@ const LOG_BYTES = 128 << 10;
 /** The fault of a disk, as ../faulty/disk-worker.ts knows it. */
 export type DiskFault = "stall" | "slow" | "full" | "failing";
 
-/** What the members share. */
+/** All members share these surroundings. */
 interface Surroundings {
   readonly directory: string;
   readonly network: ChaosNetwork;
@@ -36,17 +36,17 @@ export class ChaosMember {
   #node: MemberNode | undefined;
   #isOpen = false;
   #isPaused = false;
-  /** True while the member belongs to the cluster, as far as the run has decided it. */
+  /** It is true while the member belongs to the cluster, as far as the run has decided it. */
   isWanted: boolean;
-  /** True once somebody has asked the cluster to remove this member. */
+  /** It is true once somebody has asked the cluster to remove this member. */
   isUnwanted = false;
-  /** True while somebody breaks or changes this member. Others leave it alone. */
+  /** It is true while somebody breaks or changes this member. Others leave it alone. */
   isTaken = false;
-  /** True once its disk had a fault that may stop a node. It ends with the next start. */
+  /** It is true once its disk had a fault that may stop a node. It ends with the next start. */
   #mayFail = false;
   #isFounder: boolean;
   status: MemberStatus | undefined;
-  /** True while a snapshot arrives at this member. */
+  /** It is true while a snapshot arrives at this member. */
   isReceiving = false;
   /** How many snapshots have begun to arrive, and how many of them were installed. */
   readonly snapshots: { begun: number; installed: number } = { begun: 0, installed: 0 };

@@ -21,7 +21,9 @@ class Flow {
   readonly #from: Socket;
   readonly #to: Socket;
   readonly #condition: () => Condition;
-  /** What has not been passed on yet. `undefined` is the end of the connection. */
+  /**
+   * Holds the bytes that have not been passed on yet. `undefined` is the end of the connection.
+   */
   readonly #waiting: { readonly bytes: Buffer | undefined; readonly at: number }[] = [];
   #waitingBytes = 0;
   #timer: NodeJS.Timeout | undefined;

@@ -26,7 +26,7 @@ export interface ApplierOptions {
   readonly state: ReplicatedState;
   readonly copyLag: CopyLag | undefined;
   now(): number;
-  /** True while a snapshot is to take the place of a wrong state. Then nothing is applied. */
+  /** Tells whether a snapshot is to take the place of a wrong state. Then nothing is applied. */
   isHeld(): boolean;
   /** The most records that one turn applies. */
   readonly turnRecordsMax?: number | undefined;
@@ -42,7 +42,10 @@ export interface ApplierOptions {
   wake(): void;
 }
 
-/** What an entry asks of the state machine. `header` is undefined if the entry has no commands. */
+/**
+ * Holds the commands that an entry gives to the state machine. `header` is undefined if the entry
+ * has no commands.
+ */
 export interface EntryCommands extends Pick<StateEntry, "commands" | "count" | "session" | "callers" | "featureLevel"> {
   readonly header: BatchHeader | undefined;
 }
@@ -102,7 +105,7 @@ export class Applier implements TurnPart {
     this.#state = options.state;
   }
 
-  /** True between two entries. Only then can a snapshot begin. */
+  /** Tells whether the applier is between two entries. Only then can a snapshot begin. */
   get isBetweenEntries(): boolean {
     return this.#current === undefined;
   }
@@ -240,7 +243,9 @@ export class Applier implements TurnPart {
         this.#options.wake();
       },
       () => {
-        this.#reading = false; // The storage reports its own failures. Entries that a snapshot has overtaken are not needed any more.
+        // The storage reports its own failures. Entries that a snapshot has overtaken are not
+        // needed any more.
+        this.#reading = false;
       },
     );
   }

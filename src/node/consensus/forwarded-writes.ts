@@ -28,8 +28,9 @@ const INFLOWS_MAX = 128;
 const RECORD_BYTES_MAX = 18 << 20;
 
 /**
- * What this member, as the leader of `term`, has received from one opening of another member.
- * Urgent batches have an inflow of their own. So they arrive while there is no room for others.
+ * Tracks what this member, as the leader of `term`, has received from one opening of another
+ * member. Urgent batches have an inflow of their own. So they arrive while there is no room for
+ * others.
  */
 interface Inflow {
   readonly term: number;

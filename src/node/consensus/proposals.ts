@@ -74,14 +74,14 @@ export interface ProposalsOptions {
   readonly space?: Pick<Quota, "shortOf" | "error" | "withoutGrowth" | "onProposed">;
   /** Numbers the commands. Default: they have no numbers. */
   readonly session?: NodeSession | undefined;
-  /** True while the state holds back what callers write (ReplicatedState.holdsCalls). */
+  /** Tells whether the state holds back what callers write (ReplicatedState.holdsCalls). */
   isHeld(): boolean;
   /**
-   * True while the copy of the state on this node's disk lacks so much that a leader proposes
+   * Tells whether the copy of the state on this node's disk lacks so much that a leader proposes
    * nothing. Default: it never does.
    */
   isCopyBehind?(): boolean;
-  /** True while this node knows a leader. */
+  /** Tells whether this node knows a leader. */
   isLed(): boolean;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
   fail(call: CallId, error: EngineError): void;
@@ -95,7 +95,7 @@ interface Lane {
   readonly isApart: boolean;
   /** The ordinal of the next batch. */
   next: number;
-  /** What the leader has not acknowledged, in the order of the ordinals. */
+  /** Lists the batches that the leader has not acknowledged, in the order of the ordinals. */
   sent: { readonly sequence: number; readonly ordinal: number }[];
 }
 
@@ -119,11 +119,11 @@ export class Proposals implements TurnPart, PendingCalls {
   readonly #waiting = new UrgentFirst<number>();
   readonly #batches = new Map<number, Batch>();
   readonly #calls = new Map<CallId, number>();
-  /** What others have forwarded, while this node leads. */
+  /** Holds the writes that other members have forwarded, while this node leads. */
   readonly #others: ForwardedWrites;
   /** This node's own writes and those of the others take turns. */
   #isOthersTurn = false;
-  /** What was forwarded in #forwardTerm. */
+  /** The lanes hold what was forwarded in #forwardTerm. */
   readonly #lanes: readonly [urgent: Lane, other: Lane] = [
     { isApart: true, next: 1, sent: [] },
     { isApart: false, next: 1, sent: [] },
@@ -362,7 +362,7 @@ export class Proposals implements TurnPart, PendingCalls {
     }
   }
 
-  /** True while the writes of this node are held back for the next round. */
+  /** Tells whether the writes of this node are held back for the next round. */
   #isGathering(raft: Raft, now: number): boolean {
     if (this.#waiting.length === 0) return false;
     if (raft.lastIndex > raft.commitIndex && now < this.#proposedAt + HELD_MS_MAX) {

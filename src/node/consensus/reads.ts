@@ -26,7 +26,9 @@ export interface ReadsOptions {
   /** Returns how far the state has come. */
   applied(): { readonly index: number; readonly revision: number };
   fail(call: CallId, error: EngineError): void;
-  /** True while the state holds back all reads but eventual ones (ReplicatedState.holdsCalls). */
+  /**
+   * Tells whether the state holds back all reads but eventual ones (ReplicatedState.holdsCalls).
+   */
   isHeld(): boolean;
   /** A clock that goes on while the machine is suspended. */
   wallNow(): number;

@@ -239,7 +239,7 @@ export type ToNode =
  */
 export type AccountsDoubt = "all" | "data" | "none";
 
-/** What a thread hears that follows the accounts. */
+/** The node sends this news to each thread that follows the accounts. */
 export type AccountsNews =
   /** `texts` are those of Accounts.copy(). They replace all that the thread had. */
   | { readonly kind: "copy"; readonly texts: readonly string[]; readonly doubt: AccountsDoubt }
@@ -270,7 +270,7 @@ export type NodeState =
   | { readonly kind: "removed" }
   | { readonly kind: "closed" };
 
-/** What a node tells about itself whenever something of it changes. */
+/** A node reports this status whenever a part of it changes. */
 export interface NodeStatus {
   readonly state: NodeState;
   readonly name: string;
@@ -279,7 +279,7 @@ export interface NodeStatus {
   readonly role: "leader" | "follower" | "candidate" | "learner";
   readonly term: number;
   readonly leader: string | undefined;
-  /** True once the leader of this term has committed an entry, and this node knows it. */
+  /** It is true once the leader of this term has committed an entry, and this node knows it. */
   readonly ready: boolean;
   readonly members: MembersState;
   readonly durable: boolean;
@@ -328,7 +328,7 @@ export interface NodeInspection {
   readonly watches: number;
   /** One for each member to which this one keeps a link. */
   readonly peers: readonly PeerTraffic[];
-  /** Undefined where there is no disk. */
+  /** It is undefined where there is no disk. */
   readonly diskTimes: { readonly sync: CallTimes; readonly commit: CallTimes } | undefined;
   readonly certificates: readonly CertificateStatus[];
   /** Says, while auth is on, that the port for members lets others in too. */
@@ -340,7 +340,10 @@ export interface NodeInspection {
   readonly limits: readonly LimitInspection[];
 }
 
-/** What a member has counted for a limit. Operations count from when it was set, or the member started. */
+/**
+ * Holds what a member has counted for a limit. Operations count from when the limit was set, or
+ * the member started.
+ */
 export interface LimitUse {
   readonly watches: number;
   readonly operations: number;
@@ -367,7 +370,7 @@ export interface FeatureLevelState {
 
 /** A certificate that this member shows, and how it stands. */
 export interface CertificateStatus {
-  /** Who is shown the certificate: the other members, or the clients of a server. */
+  /** Says who is shown the certificate: the other members, or the clients of a server. */
   readonly use: "members" | "clients";
   /**
    * When the certificate expires, or the first authority that it rests on, in milliseconds since

@@ -12,7 +12,7 @@ export type Call<K extends CallKind> = Extract<ToNode, { readonly kind: K }>;
 export type CallHandlers<K extends CallKind> = { readonly [P in K]: (call: Call<P>, now: number) => void };
 
 interface CallRule<C> {
-  /** True if somebody waits for an answer. A node that ends must give one. */
+  /** It is true if somebody waits for an answer. A node that ends must give one. */
   readonly isAnswered: boolean;
   /**
    * Tells whether the node holds something for the call after its answer, until the call is

@@ -43,9 +43,9 @@ export interface Environment {
 }
 
 export interface NodeInside {
-  /** Undefined before the founding, and after the node has stopped. */
+  /** It is undefined before the founding, and after the node has stopped. */
   readonly raft: Raft | undefined;
-  /** Undefined if the node has a user's own state machine. */
+  /** It is undefined if the node has a user's own state machine. */
   readonly machine: KvMachine | undefined;
   readonly appliedIndex: number;
 }

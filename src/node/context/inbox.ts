@@ -1,6 +1,6 @@
 /**
- * What has arrived at a node since its last turn. A turn takes a bounded share. The rest waits for
- * the next turn.
+ * The inbox holds what has arrived at a node since its last turn. A turn takes a bounded share.
+ * The rest waits for the next turn.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Lane } from "../../transport/transport.ts";
@@ -33,7 +33,7 @@ export class Inbox {
     for (const call of calls) this.#calls.push(call);
   }
 
-  /** True if something waits for the next turn. */
+  /** Tells whether something waits for the next turn. */
   get hasMore(): boolean {
     return this.#frames.length > 0 || this.#calls.length > 0;
   }

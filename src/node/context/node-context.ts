@@ -1,6 +1,6 @@
 /**
- * What the parts of a node see of the whole. Its values change from turn to turn, so parts read
- * them when they need them and keep no copies.
+ * The context is what the parts of a node see of the whole. Its values change from turn to turn,
+ * so parts read them when they need them and keep no copies.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -26,9 +26,9 @@ export interface NodeContext {
   readonly phase: LifePhase;
   /** Why the phase is "failed". */
   readonly failure: EngineError | undefined;
-  /** Undefined before the founding, and after the node has stopped. */
+  /** It is undefined before the founding, and after the node has stopped. */
   readonly raft: Raft | undefined;
-  /** Undefined if this node has no links to others, and after it has stopped. */
+  /** It is undefined if this node has no links to others, and after it has stopped. */
   readonly transport: Transport | undefined;
   /** Sends a message to the caller, with the rest of this turn. */
   readonly post: (message: FromNode) => void;
@@ -67,7 +67,7 @@ export interface Identity {
   /** The founding configuration, as soon as it is known. */
   readonly founding: SnapshotMeta | undefined;
   /**
-   * What the log replicates: a user's own state machine, or the key-value data if this is
+   * Says what the log replicates: a user's own state machine, or the key-value data if this is
    * undefined.
    */
   readonly state?: "user" | undefined;

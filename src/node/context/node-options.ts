@@ -9,7 +9,7 @@ import type { LinkSecurity } from "../../transport/peer-tls.ts";
 export interface PeerListener {
   readonly listen: string;
   readonly advertise: string;
-  /** False if nobody has said where others reach this node. Then it is where it listens. */
+  /** It is false if nobody has said where others reach this node. Then it is where it listens. */
   readonly isAdvertised: boolean;
   readonly tls: LinkSecurity | undefined;
 }
@@ -33,9 +33,9 @@ export interface NodeOptions {
    * The addresses of members whose cluster this node joins. It is empty for a node that founds one.
    */
   readonly join: readonly string[];
-  /** True if a node that joins does not want to become a voter. */
+  /** It is true if a node that joins does not want to become a voter. */
   readonly staysLearner: boolean;
-  /** True if this node may take the place of a member of its name whose disk is gone. */
+  /** It is true if this node may take the place of a member of its name whose disk is gone. */
   readonly replacesLostDisk: boolean;
   /** A leader acts when it has missed a voter, or a learner, for so long (upkeep.ts). */
   readonly replaceAfterMs: number;

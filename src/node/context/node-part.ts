@@ -19,8 +19,8 @@ export function hasTurn(part: NodePart): part is TurnPart {
  */
 export interface TurnPart {
   /**
-   * True while poll() would do nothing and deadline() would be infinity. The node then skips this
-   * part.
+   * Tells whether poll() would do nothing and deadline() would be infinity. The node then skips
+   * this part.
    */
   isIdle(raft: Raft): boolean;
   /**

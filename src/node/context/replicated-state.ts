@@ -1,7 +1,8 @@
 /**
- * What a node needs of the state that it replicates. The node, its applier and its snapshots know
- * no more of a state machine than this interface. There is one object for as long as the node is
- * open. When a snapshot is installed, its data take the place of the old ones within that object.
+ * Defines what a node needs of the state that it replicates. The node, its applier and its
+ * snapshots know no more of a state machine than this interface. There is one object for as long
+ * as the node is open. When a snapshot is installed, its data take the place of the old ones
+ * within that object.
  */
 import type { BatchSession } from "../../core/batch.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -28,7 +29,7 @@ export interface StateEntry {
   readonly featureLevel: number;
   /** The numbers that the commands have in a client's session, if the state knows sessions. */
   readonly session: BatchSession | undefined;
-  /** Who has called for the commands (core/kv/accounts/caller.ts). */
+  /** Names the callers of the commands (core/kv/accounts/caller.ts). */
   readonly callers?: Uint8Array | undefined;
 }
 
@@ -57,7 +58,7 @@ export type NodeCall =
 /** The handlers of the calls that a state serves. A call without a handler is refused. */
 export type StateHandlers = Partial<CallHandlers<Exclude<CallKind, NodeCall>>>;
 
-/** What a state may ask of its node. */
+/** A state calls its node through this interface. */
 export interface StateHost {
   post(message: FromNode): void;
   log(level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string | number | boolean>>): void;
@@ -91,7 +92,7 @@ export type ReadCall = Pick<
 >;
 
 export interface ReplicatedState extends PendingCalls {
-  /** False while the state is being restored. Then nothing is applied. */
+  /** It is false while the state is being restored. Then nothing is applied. */
   readonly isReady: boolean;
   readonly appliedIndex: number;
   /** The revision that is compared with a read's minRevision. */
@@ -118,7 +119,10 @@ export interface ReplicatedState extends PendingCalls {
    * nothing left to tidy now.
    */
   maintain(): boolean;
-  /** What the quotas bound: all logical bytes, the part of them that is history, and the keys. */
+  /**
+   * The quotas bound these numbers: all logical bytes, the part of them that is history, and the
+   * keys.
+   */
   readonly usedBytes: number;
   readonly historyBytes: number;
   readonly keys: number;
@@ -184,8 +188,8 @@ export interface ReplicatedState extends PendingCalls {
    */
   onCaughtUp(now: number): boolean;
   /**
-   * True while something waits for onCaughtUp(). Later writes and reads of this node's callers wait
-   * behind it.
+   * It is true while something waits for onCaughtUp(). Later writes and reads of this node's
+   * callers wait behind it.
    */
   readonly holdsCalls: boolean;
   readonly handlers: StateHandlers;

@@ -68,7 +68,7 @@ export interface MaintenanceCallsOptions {
   readonly machine: KvMachine;
   now(): number;
   post(message: FromNode): void;
-  /** As StateHost has it. */
+  /** Returns the feature level of the cluster, as the log of this member has it. */
   featureLevel(): number;
 }
 

@@ -61,7 +61,7 @@ export class HistoryKeeper {
     this.reset(machine);
   }
 
-  /** True if history is only ever taken away by a compaction by hand. */
+  /** Tells whether history is only ever taken away by a compaction by hand. */
   get keepsAll(): boolean {
     const { ms, revisionsMax, bytesMax } = this.#rules;
     return ms === Number.POSITIVE_INFINITY && revisionsMax === Number.MAX_SAFE_INTEGER && bytesMax === Number.MAX_SAFE_INTEGER;

@@ -56,8 +56,8 @@ class Kept {
    */
   readonly look: KeptPlace;
   /**
-   * From when on the lease can be renewed together with others. It is in no heap while a renewal is
-   * under way.
+   * Says from when on the lease can be renewed together with others. It is in no heap while a
+   * renewal is under way.
    */
   readonly join: KeptPlace;
 

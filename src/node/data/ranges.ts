@@ -36,7 +36,7 @@ const POINTS_BYTES_MIN = 65_536;
 interface Reading {
   readonly call: RangeCall | TxnCall | PointsCall;
   readonly deadline: number;
-  /** Undefined until the first slice. A range that waits holds no memory. */
+  /** It is undefined until the first slice. A range that waits holds no memory. */
   reading: RangeReading | TxnReading | undefined;
 }
 
@@ -218,7 +218,7 @@ export class Ranges {
     if (now < this.#expireAt) return this.#expireAt;
     let next = Number.POSITIVE_INFINITY;
     this.#queue = this.#queue.filter((one) => {
-      // Whoever waits for its own thread waits as long as that takes.
+      // A range does not time out while it waits for its caller's thread to read earlier answers.
       const isHeld = this.#unread.roomFor(one.call.call) <= 0;
       if (one.deadline > now || isHeld) {
         next = Math.min(next, isHeld ? now + HELD_MS : one.deadline);

@@ -33,8 +33,8 @@ export interface MoveLeaderFrame {
 export const MOVE_OUTCOMES = ["begun", "unknown", "learner", "unreachable", "lagging", "nobody"] as const;
 
 /**
- * What the leader has decided. Only "begun" starts a transfer. All others are refusals, and nothing
- * was changed.
+ * Names the leader's decision. Only "begun" starts a transfer. All others are refusals, and
+ * nothing was changed.
  */
 export type MoveOutcome = (typeof MOVE_OUTCOMES)[number];
 
@@ -138,8 +138,8 @@ export function decodeMoveLeaderAnswer(frame: Uint8Array): MoveLeaderAnswerFrame
 }
 
 /**
- * What the sender lacks, in the order of the numbers on the wire. "quota" means that its disk has
- * space, but that the quota on bytes or on keys has none.
+ * Names what the sender lacks, in the order of the numbers on the wire. "quota" means that its
+ * disk has space, but that the quota on bytes or on keys has none.
  */
 const LACKS = ["nothing", "disk", "quota"] as const;
 

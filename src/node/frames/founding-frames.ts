@@ -11,7 +11,7 @@ import { decodeFields, decodeRecord, isText } from "./join-frames.ts";
 import { checkMeta } from "./peer-frames.ts";
 
 export interface FoundingQuestion {
-  /** What the founding is to say of the member that asks. */
+  /** The founding configuration is to have this record of the member that asks. */
   readonly member: MemberRecord;
   /** A digest of its founding list. Members with the same digest mean the same cluster. */
   readonly list: string;

@@ -10,9 +10,9 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { checkMeta } from "./peer-frames.ts";
 
 export interface JoinQuestion {
-  /** What the configuration is to say of the node. */
+  /** The configuration is to have this record of the node. */
   readonly record: MemberRecord;
-  /** What the node wants to replicate: see Identity. */
+  /** Says which kind of state the node wants to replicate, as in Identity. */
   readonly state: "user" | undefined;
   /** The node may take the place of a member of its name whose disk is gone. */
   readonly replaces: boolean;

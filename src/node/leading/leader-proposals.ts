@@ -1,6 +1,7 @@
 /**
- * What a leader proposes by itself. When a lease falls due, it proposes an entry that carries the
- * reading of the lease clock. It also keeps history within its limits. Nobody waits for either.
+ * Makes the proposals that a leader makes by itself. When a lease falls due, it proposes an entry
+ * that carries the reading of the lease clock. It also keeps history within its limits. Nobody
+ * waits for either.
  */
 import { writeBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";

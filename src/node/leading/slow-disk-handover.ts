@@ -35,7 +35,7 @@ export class SlowDiskHandover implements TurnPart {
     this.#fullMembers = fullMembers;
   }
 
-  /** True if this disk is full and others have space. */
+  /** Tells whether this disk is full and others have space. */
   get #isFull(): boolean {
     return this.#context.storage.full && this.#fullMembers.usedBytes === undefined;
   }

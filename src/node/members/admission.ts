@@ -30,7 +30,7 @@ export class Admission implements TurnPart {
   readonly #context: NodeContext;
   readonly #foundingReport: FoundingReport;
   readonly #levels: FeatureLevels;
-  /** What each member has said of itself last. */
+  /** Keeps the last hello of each member. */
   readonly #hellos = new Map<MemberId, Hello>();
   /** The members that say that this one is no member, and when each did so last. */
   readonly #deniedAt = new Map<MemberId, number>();
@@ -174,9 +174,10 @@ export class Admission implements TurnPart {
   }
 
   /**
-   * True if the cluster has removed this member. A majority of the voters must say so, because
-   * anything may answer at the address of a member that is down. The last configuration that a
-   * removed member gets is often the joint one. Then a majority of those that remain is enough.
+   * Tells whether the cluster has removed this member. A majority of the voters must say so,
+   * because anything may answer at the address of a member that is down. The last configuration
+   * that a removed member gets is often the joint one. Then a majority of those that remain is
+   * enough.
    */
   isRemoved(raft: Raft): boolean {
     const { identity, environment } = this.#context;

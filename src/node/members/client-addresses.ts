@@ -59,7 +59,7 @@ export class MemberAddresses implements TurnPart {
     this.#agreed = undefined;
   }
 
-  /** True while the configuration says what all members have announced. */
+  /** Tells whether the configuration says what all members have announced. */
   isIdle(raft: Raft): boolean {
     return raft.configuration === this.#agreed && this.#announced.size === 0;
   }

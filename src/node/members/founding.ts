@@ -131,9 +131,12 @@ function describe({ bootstrap, state, restored }: Identity): string {
 interface Other {
   readonly name: string;
   readonly address: string;
-  /** What it has said of itself when it asked last. */
+  /** Keeps the member's last question, in which it has described itself. */
   said: FoundingQuestion | undefined;
-  /** What kind of answer it gave last. It is undefined if it gave none, and `problem` says why. */
+  /**
+   * Keeps the kind of the member's last answer. It is undefined if it gave none, and `problem`
+   * says why.
+   */
   answered: FoundingAnswer["kind"] | undefined;
   /** Since when it has said each time that it has a cluster with a leader. */
   ledSince: number | undefined;
@@ -174,7 +177,7 @@ export class Founding {
     for (const other of this.#others) this.#askNow(other);
   }
 
-  /** True while the disk is written. What is written may make this member active. */
+  /** Tells whether a write to the disk is under way. It may make this member active. */
   get isSaving(): boolean {
     return this.#isSaving;
   }

@@ -22,7 +22,7 @@ import type { TurnPart } from "../context/node-part.ts";
 const TELL_MS = 500;
 const TOLD_MS = 2_000;
 
-/** What a member has said of itself. */
+/** Holds what a member has said of its own space. */
 interface ToldFull extends FullDiskFrame {
   readonly until: number;
 }
@@ -33,7 +33,7 @@ export class FullMembers implements TurnPart {
   readonly #told = new Map<MemberId, ToldFull>();
   #tellAt = 0;
   #hasTold = false;
-  /** True while this member's quota refuses writes. Its owner sets it. */
+  /** It is true while this member's quota refuses writes. Its owner sets it. */
   isOverQuota = false;
   /**
    * Set while no majority has space. It is the number of bytes that the files of a member with a
@@ -72,7 +72,7 @@ export class FullMembers implements TurnPart {
     return this.#context.storage.full || this.isOverQuota;
   }
 
-  /** True while all members have space, as far as this member knows. */
+  /** Tells whether all members have space, as far as this member knows. */
   isIdle(): boolean {
     return !this.#isFull && !this.#hasTold && this.#told.size === 0 && this.usedBytes === undefined;
   }

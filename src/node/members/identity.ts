@@ -73,8 +73,8 @@ export function newIdentity(
 }
 
 /**
- * True if the member has joined a cluster that others founded, or is about to, or if its cluster was
- * made of a survivor. For such a member, a founding list only has addresses to ask.
+ * Tells whether the member has joined a cluster that others founded, or is about to, or if its
+ * cluster was made of a survivor. For such a member, a founding list only has addresses to ask.
  */
 export function hasJoined({ phase, joinedIndex, restored }: Identity): boolean {
   return phase === "joining" || joinedIndex !== undefined || restored?.lostCluster !== undefined;

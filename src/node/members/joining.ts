@@ -62,7 +62,7 @@ interface JoinRequest extends Pick<JoinQuestion, "record" | "replaces" | "lost" 
 /** Answers nodes that want to join. Each node has one. */
 export class JoinRequests implements TurnPart {
   readonly #context: NodeContext;
-  /** What the leader is to take into the configuration, and until when. */
+  /** Holds the nodes that the leader is to take into the configuration, each with its deadline. */
   readonly #requests = new Map<MemberId, JoinRequest>();
   /** The members that this leader has taken in lately, and until when they may take to connect. */
   readonly #expected = new Map<MemberId, number>();
@@ -205,8 +205,8 @@ function addedAt({ members }: Configuration, { peerAddress }: MemberRecord): Mem
 }
 
 /**
- * True if a member of this name still answers. If it were replaced, two processes would run under
- * one name.
+ * Tells whether a member of this name still answers. If it were replaced, two processes would run
+ * under one name.
  */
 function isAnswering(raft: Raft, { name }: MemberRecord): boolean {
   return raft.configuration.members.some((member) => member.name === name && isActive(raft, member.id));

@@ -21,7 +21,7 @@ const NAMED_MAX = 3;
 export class LinkProblems {
   readonly #context: NodeContext;
   readonly #problems = new Map<MemberId, string>();
-  /** What was logged of each member since there was a connection last. */
+  /** Remembers what was logged of each member since its last connection. */
   readonly #told = new Map<MemberId, Set<string>>();
   readonly #refusedCallers = new RareLines();
   #timer: Timer | undefined;

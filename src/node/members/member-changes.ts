@@ -273,7 +273,7 @@ function canAsk(raft: Raft, change: ClusterChange): boolean {
   return raft.leader !== undefined || (change.what === "update" && change.id === raft.id);
 }
 
-/** True if the configuration in force is committed and no change is under way. */
+/** Tells whether the configuration in force is committed and no change is under way. */
 export function isSettled(raft: Raft): boolean {
   return raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration);
 }
@@ -373,12 +373,14 @@ function changed(
   };
 }
 
-/** True while a new member takes the place of a lost one. Both have the same name until then. */
+/**
+ * Tells whether a new member takes the place of a lost one. Both have the same name until then.
+ */
 export function isReplacing({ members }: Configuration): boolean {
   return members.some(({ name }, at) => name !== "" && members.findIndex((other) => other.name === name) < at);
 }
 
-/** True if the leader has heard from the member lately, or is it. */
+/** Tells whether the leader has heard from the member lately, or is it. */
 export function isActive(raft: Raft, id: MemberId): boolean {
   return id === raft.id || raft.progressOf(id)?.active === true;
 }

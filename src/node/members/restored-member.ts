@@ -24,7 +24,9 @@ import { foundingMeta } from "./founding.ts";
 import { encodeIdentity, newIdentity } from "./identity.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 
-/** What a new member begins with: a backup, or the state of a survivor (survivor.ts). */
+/**
+ * A new member begins with this state. It comes from a backup, or from a survivor (survivor.ts).
+ */
 export interface Beginning {
   readonly kv: KvMachine;
   /** Tells which state it is. All members of a new cluster must begin with the same. */
@@ -92,18 +94,18 @@ function streamFault({ reason }: SnapshotFault, offset: number): EngineError {
 }
 
 export interface RestoredMemberOptions {
-  /** Of a new data directory. */
+  /** The storage must be that of a new data directory. */
   readonly storage: Storage;
   readonly random: Random;
   readonly backup: Beginning;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly bumpRevision: number;
-  /** As in LoadBackupOptions. */
+  /** Lets other work of this thread go on, as in LoadBackupOptions. */
   pause(): Promise<void>;
 }
 
-/** What members that begin with this backup have in common. */
+/** Returns what all members that begin with this backup have in common. */
 export function restoredBackup(
   { digest, description, lostCluster }: Omit<Beginning, "kv">,
   bumpRevision: number,

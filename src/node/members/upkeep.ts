@@ -1,6 +1,7 @@
 /**
- * What a leader does by itself about members that are gone. Machines come and go, and their names
- * with them. Without these rules a cluster would collect dead members until it has no majority.
+ * Decides what a leader does by itself about members that are gone. Machines come and go, and
+ * their names with them. Without these rules a cluster would collect dead members until it has no
+ * majority.
  *
  *  - A voter that is gone for `replaceAfterMs` swaps roles with a learner that has caught up.
  *  - If there is no such learner, gone voters become learners if fewer votes then make a majority.

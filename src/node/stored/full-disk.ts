@@ -1,5 +1,5 @@
 /**
- * What a node does while its disk is full.
+ * Keeps a node working while its disk is full.
  *
  * It tries for space every RETRY_MS, one slice at a time. From its leader it accepts only what the
  * log's reserve is meant for. It treats other messages as if they had never arrived, and the leader

@@ -39,8 +39,8 @@ interface ProposedGrowth {
 }
 
 /**
- * What is known of the members' disks. `usedBytes` is set while no majority has space, whatever
- * this node's own disk has.
+ * Describes the space on the members' disks. `usedBytes` is set while no majority has space,
+ * whatever this node's own disk has.
  */
 export interface MemberDisks {
   readonly usedBytes: number | undefined;
@@ -54,8 +54,8 @@ export class Quota implements TurnPart {
   readonly #context: NodeContext;
   readonly #disks: MemberDisks;
   /**
-   * What was refused last, while that still holds. `room` is how many bytes or keys must be free
-   * before it ends.
+   * Says which quota has refused a write last, while that still holds. `room` is how many bytes or
+   * keys must be free before it ends.
    */
   #over: { readonly of: "quota" | "keys"; readonly room: number } | undefined;
   /**
@@ -164,7 +164,7 @@ export class Quota implements TurnPart {
     if (raft.role === "leader" && this.#bytes + wanted > options.dataBytesMax * COMPACT_ABOVE) this.#compact(raft, wanted);
   }
 
-  /** True if history has no bounds, so that only its owner compacts it. */
+  /** Tells whether history has no bounds, so that only its owner compacts it. */
   get #keepsHistory(): boolean {
     const { historyMs, historyRevisionsMax, historyBytesMax } = this.#context.options;
     const all = Number.MAX_SAFE_INTEGER;

@@ -43,7 +43,7 @@ export class SnapshotSender {
   #sent = 0;
   #acked = 0;
   #begun = false;
-  /** True after the empty chunk was sent that marks the end. */
+  /** It is true after the empty chunk was sent that marks the end. */
   #endSent = false;
   #reading = false;
   #done = false;
@@ -188,13 +188,13 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
    */
   #expected = 0;
   #received = 0;
-  /** True after the empty chunk has come that marks the end. */
+  /** It is true after the empty chunk has come that marks the end. */
   #hasEnd = false;
   #busy = false;
   #done = false;
   /**
-   * True while the log is being changed to name the new state. Nothing may be appended to the log
-   * during that time.
+   * It is true while the log is being changed to name the new state. Nothing may be appended to
+   * the log during that time.
    */
   installing = false;
 

@@ -41,7 +41,7 @@ export const SNAPSHOT_LOG_BYTES: number = 256 << 20;
 
 export interface SnapshotsOptions {
   readonly context: NodeContext;
-  /** What the store held when this opening read it, if it holds records. */
+  /** Says what the store held when this opening read it, if it holds records. */
   readonly stored: StoredSoFar | undefined;
   /** Tells whether a member has said that its disk is full. It takes no snapshot then. */
   hasFullDisk(id: MemberId): boolean;
@@ -57,7 +57,9 @@ export interface SnapshotsOptions {
 }
 
 export class Snapshots implements TurnPart {
-  /** Undefined for a user's state machine, because its values are not in this node's memory. */
+  /**
+   * It is undefined for a user's state machine, because its values are not in this node's memory.
+   */
   readonly lag: CopyLag | undefined;
   readonly #context: NodeContext;
   readonly #stored: StoredSoFar | undefined;
@@ -195,7 +197,7 @@ export class Snapshots implements TurnPart {
     });
   }
 
-  /** True while a state arrives from the leader. */
+  /** Tells whether a state arrives from the leader. */
   get isReceiving(): boolean {
     return this.#receiver !== undefined;
   }
@@ -237,7 +239,8 @@ export class Snapshots implements TurnPart {
   }
 
   /**
-   * True while the node frees files on a full disk. It uses a part of the log's reserve for this.
+   * Tells whether the node frees files on a full disk. It uses a part of the log's reserve for
+   * this.
    */
   get isFreeing(): boolean {
     return this.#writer?.isFreeing === true;

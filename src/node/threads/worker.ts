@@ -15,7 +15,7 @@ import { checkThreadVersion } from "../../thread-files.ts";
 
 /** The data with which the thread is started. */
 export interface WorkerStart {
-  /** Of the package that starts the thread. */
+  /** This is the version of the package that starts the thread. */
   readonly version: string;
   readonly options: NodeOptions;
   readonly diskWorkerUrl: string;

@@ -33,7 +33,7 @@ const SETTLED_MS = 2_000;
 
 export interface EtcdWatchOptions {
   readonly connection: EtcdConnection;
-  /** False for versions whose answer to a request for progress can overtake events. */
+  /** It is false for versions whose answer to a request for progress can overtake events. */
   readonly canAskProgress: boolean;
   answer(message: FromNode): void;
 }

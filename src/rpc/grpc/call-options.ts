@@ -18,7 +18,7 @@ export interface RpcCallOptions {
   readonly headers?: readonly string[];
 }
 
-/** What a call needs from its client. */
+/** A call reaches its client through this interface. */
 export interface CallOwner {
   readonly messageBytesMax: number;
   /** Counts the requests that wait for a connection. */

@@ -27,7 +27,7 @@ const ATTEMPTS_MAX = 4;
 export class ClientCall<Request, Response> implements StreamListener, MessageSink, Expiring, AsyncIterable<Response> {
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
-  /** True while the call is in the client's queue for a connection. */
+  /** It is true while the call is in the client's queue for a connection. */
   isWaiting = false;
   readonly method: Method<Request, Response>;
   readonly options: RpcCallOptions | undefined;
@@ -93,7 +93,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     }
   }
 
-  /** True once the call has a result, which may be an error. */
+  /** Tells whether the call has a result, which may be an error. */
   get isSettled(): boolean {
     return this.#isSettled;
   }

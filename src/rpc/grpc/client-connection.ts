@@ -89,7 +89,7 @@ export class ClientConnection {
     return this.#connection!;
   }
 
-  /** True if the server has answered a call. */
+  /** Tells whether the server has answered a call. */
   get hasAnswered(): boolean {
     return this.#connection !== undefined && this.#connection.hasAnswered;
   }
@@ -98,7 +98,7 @@ export class ClientConnection {
     return this.#socket.bytesRead;
   }
 
-  /** True if a call can start now. */
+  /** Tells whether a call can start now. */
   get hasRoom(): boolean {
     return this.#isReady && this.#connection!.hasRoom && !this.#connection!.sender.isCongested;
   }

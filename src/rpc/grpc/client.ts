@@ -171,7 +171,7 @@ export class RpcClient implements CallOwner {
     this.#deadlines.clear();
   }
 
-  /** See CallOwner. */
+  /** Finds a connection for the call, now or later. */
   dispatch(call: AnyClientCall): void {
     // Calls that have waited longer are started first.
     const connection = this.#waitingCount > 0 ? undefined : this.#pick();
@@ -189,7 +189,7 @@ export class RpcClient implements CallOwner {
     this.#connectForWaiting();
   }
 
-  /** See CallOwner. */
+  /** Forgets a call that has its result. */
   onSettled(call: AnyClientCall): void {
     this.#calls--;
     this.#deadlines.remove(call);

@@ -24,11 +24,11 @@ export interface Registration {
   readonly handler: (first: any, call: any) => any;
 }
 
-/** What a handler knows of its call, and what it can do. */
+/** The context describes a call to its handler, and lets the handler act on it. */
 export interface CallContext {
   /**
-   * True if nobody waits for an answer any more: the call was cancelled, its deadline has passed,
-   * or the connection is lost.
+   * It is true if nobody waits for an answer any more: the call was cancelled, its deadline has
+   * passed, or the connection is lost.
    */
   readonly isCancelled: boolean;
   /** The client's address, and the names in its certificate. */

@@ -22,7 +22,7 @@ export class HttpExchange implements StreamListener {
   readonly method: string;
   readonly path: string;
   readonly authority: string;
-  /** Whether the connection uses TLS. */
+  /** It is true if the connection uses TLS. */
   readonly isSecure: boolean;
   readonly peer: CallPeer;
   /** Called if the client leaves before the response has ended. */
@@ -40,10 +40,13 @@ export class HttpExchange implements StreamListener {
   #bodyBytes = 0;
   /** How many bytes the exchange and its body count in the memory of the connection. */
   #heldBytes: number;
-  /** True if the listener has received the request, or if it was answered without the listener. */
+  /**
+   * It is true if the listener has received the request, or if it was answered without the
+   * listener.
+   */
   #isDelivered = false;
   #headSent = false;
-  /** True if the response has ended or the client has left. */
+  /** It is true if the response has ended or the client has left. */
   #isOver = false;
   #incompleteSinceMs = 0;
 

@@ -73,7 +73,7 @@ export class MessageReader {
     this.#charge = charge;
   }
 
-  /** True if no message has begun and not ended. */
+  /** Tells whether no message has begun and not ended. */
   get isBetweenMessages(): boolean {
     return this.#prefixBytes === 0;
   }

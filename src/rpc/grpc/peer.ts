@@ -1,4 +1,7 @@
-/** Who is at the other end of a client's connection: its address, and the names in its certificate. */
+/**
+ * Finds out who is at the other end of a client's connection: its address, and the names in its
+ * certificate.
+ */
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";

@@ -9,7 +9,7 @@ import { parseTimeout } from "./timeout.ts";
 export interface RequestHead {
   readonly path: string;
   readonly method: string;
-  /** True if content-type is application/grpc, with or without a suffix. */
+  /** It is true if content-type is application/grpc, with or without a suffix. */
   readonly isGrpc: boolean;
   /** The value of grpc-timeout. It is undefined if there is none, and NaN if it is malformed. */
   readonly timeoutMs: number | undefined;

@@ -39,7 +39,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   readonly #block: HeaderBlock;
   readonly #reader: MessageReader;
   #headSent = false;
-  /** True if the trailers were sent or the call was cancelled. */
+  /** It is true if the trailers were sent or the call was cancelled. */
   #isSettled = false;
   #cancellation: RpcError | undefined = undefined;
   /** Set if the handler has failed, or if its message could not be encoded. */
@@ -54,7 +54,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   requestBytes = 0;
   #hasRequest = false;
   /**
-   * True while the handler runs. The handler ends with its promise, or with the call if it
+   * It is true while the handler runs. The handler ends with its promise, or with the call if it
    * returned none.
    */
   #isHandling = false;

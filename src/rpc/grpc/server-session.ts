@@ -24,7 +24,7 @@ const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
  */
 const OPEN_CALL_BYTES = 1024;
 
-/** What a session needs from its server. */
+/** A session reaches its server through this interface. */
 export interface SessionOwner {
   readonly registrations: ReadonlyMap<string, Registration>;
   readonly deadlines: Deadlines;
@@ -40,7 +40,7 @@ export interface SessionOwner {
   onHandlerFailure(error: unknown, path: string): void;
 }
 
-/** What the calls of one connection share. */
+/** A session holds what the calls of one connection share. */
 export class ServerSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);

@@ -31,7 +31,7 @@ export type StatusCode = (typeof GrpcStatus)[keyof typeof GrpcStatus];
 
 const BRAND = Symbol.for("rpc.RpcError");
 
-/** What an RpcError carries besides its code and its message. */
+/** An RpcError carries these fields besides its code and its message. */
 export interface RpcErrorOptions {
   readonly mayHaveRun?: boolean;
   readonly cause?: unknown;

@@ -65,7 +65,10 @@ export class HeaderField {
   readonly value: string;
   /** A value of HeaderName. */
   readonly kind: number;
-  /** False if the name or the value contains characters that RFC 9113, section 8.2.1, forbids. */
+  /**
+   * It is false if the name or the value contains characters that RFC 9113, section 8.2.1,
+   * forbids.
+   */
   readonly valid: boolean;
 
   constructor(name: string, value: string, kind: number, valid: boolean) {
@@ -124,7 +127,7 @@ export class HeaderBlock {
    * counted here but are not in `fields`.
    */
   listBytes = 0;
-  /** True if the list was larger than the decoder's limit. */
+  /** It is true if the list was larger than the decoder's limit. */
   oversized = false;
   /**
    * The results of interpreting the fields, for HTTP/2 and for the layer above it. They are stored

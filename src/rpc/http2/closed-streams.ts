@@ -8,7 +8,7 @@
  */
 const REMEMBERED = 256;
 
-/** What is known of a stream that is not open. */
+/** Says what is known of a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";
 
 /** The streams of one connection that have ended lately. */

@@ -24,7 +24,7 @@ export class ConnectionClock {
   #writeSinceMs = 0;
   #writesDone = 0;
   #drainingSinceMs = 0;
-  /** False in a client, which sends pings only while it has calls. */
+  /** It is false in a client, which sends pings only while it has calls. */
   readonly #pingsWhenIdle: boolean;
   readonly keepaliveTimeMs: number;
 

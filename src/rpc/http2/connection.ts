@@ -58,17 +58,17 @@ export class Http2Connection {
   /** The peer's SETTINGS_MAX_CONCURRENT_STREAMS. */
   peerStreamsMax: number = STREAM_ID_MAX;
   isClosed = false;
-  /** True if no new streams may be opened, because one of the two sides has sent GOAWAY. */
+  /** It is true if no new streams may be opened, because one of the two sides has sent GOAWAY. */
   isDraining = false;
   settingsReceived = false;
   settingsAcknowledged = false;
-  /** True while a header block has begun and not ended. */
+  /** It is true while a header block has begun and not ended. */
   isInBlock = false;
   /**
    * The number of complete frames that were received. All frames of a header block count as one.
    */
   framesDone = 0;
-  /** True if something was received since the timeouts were last checked. */
+  /** It is true if something was received since the timeouts were last checked. */
   wasActive = false;
   /** Client: true if the server has answered a request. */
   hasAnswered = false;
@@ -352,7 +352,7 @@ export class Http2Connection {
     return false;
   }
 
-  /** True while a frame or a header block is incomplete. */
+  /** Tells whether a frame or a header block is incomplete. */
   get isInFrame(): boolean {
     return this.isInBlock || this.#reader.isInFrame;
   }

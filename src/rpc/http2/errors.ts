@@ -7,8 +7,8 @@ export class Http2Error extends Error {
   /** A code of RFC 9113, section 7. */
   readonly code: number;
   /**
-   * Who ended the connection: this side because of the peer, the peer with a GOAWAY, or the
-   * network.
+   * Says who has ended the connection: this side because of the peer, the peer with a GOAWAY, or
+   * the network.
    */
   readonly by: "us" | "peer" | "network";
   /** The message without the code. The code says nothing if the network was the cause. */

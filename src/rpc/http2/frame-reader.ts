@@ -28,7 +28,7 @@ export class Http2FrameReader {
     this.#sink = sink;
   }
 
-  /** True while a frame has begun and not ended. */
+  /** Tells whether a frame has begun and not ended. */
   get isInFrame(): boolean {
     return this.#heldBytes > 0;
   }

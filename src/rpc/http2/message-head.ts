@@ -17,7 +17,7 @@ export interface MessageHead {
   status: number;
   /** The value of content-length, or -1 if there is none. */
   contentLength: number;
-  /** True if there is any pseudo-header. Trailers must have none. */
+  /** It is true if there is any pseudo-header. Trailers must have none. */
   pseudo: boolean;
 }
 

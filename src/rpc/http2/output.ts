@@ -88,7 +88,7 @@ export class Output {
     return this.pendingBytes + this.#socket.writableLength;
   }
 
-  /** True while the socket has unfinished writes. */
+  /** Tells whether the socket has unfinished writes. */
   get isWriting(): boolean {
     return this.#inFlight.length > 0;
   }
@@ -172,7 +172,7 @@ export class Output {
     this.#addPiece(bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), undefined);
   }
 
-  /** True if so many bytes wait that they should be written before the turn ends. */
+  /** Tells whether so many bytes wait that they should be written before the turn ends. */
   get wantsEarlyWrite(): boolean {
     return this.pendingBytes >= EARLY_WRITE_BYTES;
   }

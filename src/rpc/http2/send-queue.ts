@@ -20,7 +20,7 @@ interface Piece {
   readonly bytes: Buffer;
   start: number;
   end: number;
-  /** True if the bytes behind `end` can be used for further data. */
+  /** It is true if the bytes behind `end` can be used for further data. */
   readonly growable: boolean;
 }
 
@@ -28,7 +28,7 @@ interface Piece {
 export class StreamSendQueue {
   /** The number of waiting bytes. */
   bytes = 0;
-  /** True if the stream ends behind the waiting bytes. */
+  /** It is true if the stream ends behind the waiting bytes. */
   ended = false;
   trailers: Trailers | undefined = undefined;
   readonly #pieces: Piece[] = [];

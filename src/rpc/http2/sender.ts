@@ -66,12 +66,12 @@ export class Sender {
     this.#controlBudget = controlBudget;
   }
 
-  /** True if data must wait for the socket. */
+  /** Tells whether data must wait for the socket. */
   get isCongested(): boolean {
     return this.output.unsentBytes >= this.#limits.outputBytesHigh;
   }
 
-  /** True if so many bytes wait for the socket that the peer cannot be reading. */
+  /** Tells whether so many bytes wait for the socket that the peer cannot be reading. */
   get isFlooded(): boolean {
     return this.output.unsentBytes >= this.#limits.outputBytesMax;
   }
@@ -163,7 +163,9 @@ export class Sender {
     output.position = stop;
   }
 
-  /** See Stream.room. */
+  /**
+   * Makes room in the output for data of a stream. Stream.room says what the caller must do then.
+   */
   room(stream: Stream, length: number, flags: number, referenced: number): number {
     const { output } = this;
     if (
@@ -189,7 +191,9 @@ export class Sender {
     return place;
   }
 
-  /** See Stream.write. */
+  /**
+   * Queues data of a stream until the windows and the socket allow sending. Stream.write calls it.
+   */
   enqueue(stream: Stream, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
     // A single write may exceed the limit, so that a very large message can always be sent.

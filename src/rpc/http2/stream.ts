@@ -41,7 +41,7 @@ export interface StreamReset {
   readonly code: number;
   readonly by: "us" | "peer" | "network";
   /**
-   * True if the peer promises that it has not processed the request. It did so with
+   * It is true if the peer promises that it has not processed the request. It did so with
    * REFUSED_STREAM, or with a GOAWAY whose last id is lower.
    */
   readonly unprocessed: boolean;
@@ -60,13 +60,14 @@ export class Stream {
   sendWindow: number;
   /** How many bytes the peer may still send. */
   receiveWindow: number;
-  /** True if this side has sent END_STREAM. */
+  /** It is true if this side has sent END_STREAM. */
   localEnded = false;
-  /** True if the peer has sent END_STREAM. */
+  /** It is true if the peer has sent END_STREAM. */
   remoteEnded = false;
   isClosed = false;
   /**
-   * True if the head of the request or response was received. The next HEADERS are then trailers.
+   * It is true if the head of the request or response was received. The next HEADERS are then
+   * trailers.
    */
   headReceived = false;
   /** How many bytes must still follow according to content-length, or -1. */
@@ -78,7 +79,7 @@ export class Stream {
   unconsumed = 0;
   ungranted = 0;
   queue: StreamSendQueue | undefined = undefined;
-  /** True while the stream is in the sender's list of streams that can send. */
+  /** It is true while the stream is in the sender's list of streams that can send. */
   isScheduled = false;
   nextScheduled: Stream | undefined = undefined;
   wantsWritable = false;

@@ -22,7 +22,7 @@ export const Chat: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Chat", "b
 /** Reads nothing and never answers. */
 export const Ignore: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Ignore", "bidi");
 
-/** What the handlers have noticed. */
+/** Records what the handlers have noticed. */
 export interface Seen {
   cancelled: number;
   failures: unknown[];

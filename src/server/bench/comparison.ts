@@ -4,7 +4,7 @@ import type { Side } from "./etcd-peer.ts";
 /** The figure of each round for each side that was measured. */
 export type Rounds = Partial<Record<Side["name"], number[]>>;
 
-/** What a row of the table says, and what it must reach. */
+/** A heading names a row of the table, and says what its figure must reach. */
 export interface Heading {
   readonly name: string;
   /** The side by whose figure that of this build is divided. Without it, the figure is judged. */
@@ -13,7 +13,7 @@ export interface Heading {
   readonly least?: number;
 }
 
-/** What every part of the benchmark gets. */
+/** Every part of the benchmark gets this object. */
 export interface Comparison {
   readonly sides: readonly Side[];
   readonly directory: string;

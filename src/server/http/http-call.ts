@@ -108,7 +108,7 @@ export function collectHttp1(
   });
 }
 
-/** What the head of a request to node:http says. */
+/** Holds what the head of a request to node:http says. */
 export class Http1Head {
   readonly method: string;
   readonly path: string;
@@ -173,8 +173,8 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   /**
-   * True while another answer of the connection must be sent first. Until then, everything that is
-   * written stays in memory.
+   * Tells whether another answer of the connection must be sent first. Until then, everything that
+   * is written stays in memory.
    */
   get #isBehind(): boolean {
     return this.#response.socket === null;
@@ -215,7 +215,7 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 }
 
-/** The same for a request over HTTP/2. */
+/** Presents a request over HTTP/2 as an HttpCall. */
 export class Http2Call implements HttpCall {
   readonly method: string;
   readonly path: string;

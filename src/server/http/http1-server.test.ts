@@ -159,7 +159,7 @@ void test("Requests that a client sends before it has the answers wait for each 
   assert.equal(revisions.length, count);
   assert.equal((await engine.get("a"))?.version, count);
 
-  // Not all calls begin, if the first of them does not end.
+  // If the first call does not end, only some of the later ones begin.
   const watches = async (): Promise<number> =>
     Number(/^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await ask(address, "/metrics")).body)![1]);
   const [host, port] = address.split(":");

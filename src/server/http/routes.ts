@@ -19,7 +19,7 @@ const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-opti
 /** The number of pages of lists that are read and written at a time. */
 const LISTED_MAX = 4;
 
-/** What routes need. */
+/** The routes are made of these parts. */
 export interface RouteParts {
   readonly backend: Backend;
   readonly logins: Logins;

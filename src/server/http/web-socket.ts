@@ -112,7 +112,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   onMessage: ((text: string) => void) | undefined;
   readonly #webSocket: WebSocket;
   readonly #unsent: UnsentAnswer;
-  /** True while a message is incomplete. The next write continues it. */
+  /** It is true while a message is incomplete. The next write continues it. */
   #isAmid = false;
   #drained: (() => void)[] = [];
 

@@ -7,7 +7,7 @@ import { startEtcd, Servers } from "./servers.ts";
 import { Side, type SideOptions } from "./differential-side.ts";
 import { ETCDS, startServed, WireClient, type Ending, type Etcd } from "./wire.ts";
 
-/** What was started for a pair. It is ended in the opposite order. */
+/** Remembers what was started for a pair. It is ended in the opposite order. */
 class Endings implements Ending {
   readonly #ends: (() => unknown)[] = [];
 

@@ -13,7 +13,9 @@ import type { Etcd } from "./wire.ts";
 type Txn = MessageInit<"etcdserverpb.TxnRequest">;
 type Op = MessageInit<"etcdserverpb.RequestOp">;
 
-/** What is known before a step is taken. The revisions of the step are already numbers. */
+/**
+ * Describes the situation before a step is taken. The revisions of the step are already numbers.
+ */
 export interface Situation {
   /** Tells whether a watch of the stream begins after the newest revision. */
   readonly hasFutureWatch: (stream: number) => boolean;
@@ -22,7 +24,7 @@ export interface Situation {
   /** The first revision that is not compacted, and the newest revision. */
   readonly oldest: number;
   readonly newest: number;
-  /** True if the servers may be stopped and started. */
+  /** It is true if the servers may be stopped and started. */
   readonly canStop: boolean;
 }
 

@@ -26,7 +26,7 @@ export interface Pair {
   readonly version: Etcd["version"];
   /** The number of members of each side. */
   readonly members: number;
-  /** True if the servers are processes that can be stopped and started. */
+  /** It is true if the servers are processes that can be stopped and started. */
   readonly canStop: boolean;
   close(): Promise<void>;
 }

@@ -16,9 +16,9 @@ import { until } from "../../host/test/until.ts";
 const READY_MS_MAX = 40_000;
 const NOBODYS_LEASE = "00000000000000bb";
 
-/** What is known about a side before it starts. */
+/** A side starts with these options. */
 export interface SideOptions {
-  /** True if all events of one revision must come in one response. */
+  /** It is true if all events of one revision must come in one response. */
   readonly isStrict: boolean;
   readonly members?: number;
   /** How the servers are stopped and started, if that is possible. */
@@ -41,7 +41,9 @@ export class Side {
   readonly #options: SideOptions;
   readonly #connections: (Connection | undefined)[];
   readonly #streams: readonly Stream[];
-  /** True if a watch was made that begins in the past and may still be getting old events. */
+  /**
+   * It is true if a watch was made that begins in the past and may still be getting old events.
+   */
   #isCatchingUp = false;
   /** The revision of the last put of the sentinel key. That put shows how far the watches are. */
   #sentinelRevision = 0;

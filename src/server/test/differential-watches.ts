@@ -32,7 +32,7 @@ export type Told = Group | { readonly kind: "control"; readonly what: unknown };
 export class Stream {
   /** The member to which the stream belongs. */
   readonly member: number;
-  /** What each watch was sent, by its id and in the order of arrival. */
+  /** Holds what each watch was sent, by its id and in the order of arrival. */
   readonly told: Map<string, Told[]> = new Map();
   /** The ids of the created watches, in the order of the answers. */
   readonly answers: string[] = [];

@@ -19,7 +19,7 @@ export interface ServersOptions {
    * is found soon.
    */
   readonly flags?: (name: string) => readonly string[];
-  /** Who is reached over https. Default: nobody. */
+  /** Says who is reached over https. Default: nobody. */
   readonly tls?: "members" | "clients" | "members and clients";
   /** The beginning of the path of the directory that holds all data. */
   readonly directoryPrefix?: string;

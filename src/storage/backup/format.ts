@@ -27,7 +27,7 @@ export interface BackupDescription {
   readonly index: number;
   /** The lease clock at that entry, in milliseconds. */
   readonly clockMs: number;
-  /** What a program must know to read the backup (core/levels.ts). */
+  /** A program must know this feature level to read the backup (core/levels.ts). */
   readonly featureLevel: number;
   /** The version of the program that made the backup. */
   readonly writtenBy: string;

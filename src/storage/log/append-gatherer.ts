@@ -38,7 +38,7 @@ interface Waiting {
 /** Writes are sent together up to this length. A longer record is sent alone. */
 const GATHERED_BYTES = 1024 * 1024;
 const BUFFER_BYTES_MIN = 64 * 1024;
-/** As many buffers are kept as appends are with the disk at the same time. */
+/** The pool keeps one buffer for each append that can be with the disk at the same time. */
 const POOLED_MAX = 2;
 const POOLED_BYTES_MAX: number = 4 * GATHERED_BYTES;
 

@@ -78,11 +78,11 @@ export class SegmentLog {
   #spareFile: FileHandle | undefined;
   #hasNextSpare = false;
   /**
-   * True if the disk has no space. Then only makeRoom() writes zeros. The log itself goes on while
-   * it can.
+   * It is true if the disk has no space. Then only makeRoom() writes zeros. The log itself goes on
+   * while it can.
    */
   #full: boolean;
-  /** True if giveRoom() has freed space since the log became full. */
+  /** It is true if giveRoom() has freed space since the log became full. */
   #hasGiven = false;
   syncMs = 0;
   /** The number of groups that were synced, and how long that took in total. */
@@ -142,13 +142,13 @@ export class SegmentLog {
     return this.#segments[this.#segments.length - 1]!;
   }
 
-  /** True if nothing has been written since the log was founded. */
+  /** Tells whether nothing has been written since the log was founded. */
   get isFresh(): boolean {
     const { base, lastIndex, vote } = this.#state;
     return base.store === null && lastIndex === base.meta.lastIncludedIndex && vote.votedFor === undefined && vote.term === 0;
   }
 
-  /** True if the disk has had no space, and makeRoom() has not yet reserved a new spare. */
+  /** Tells whether the disk has had no space, and makeRoom() has not yet reserved a new spare. */
   get full(): boolean {
     return this.#full;
   }

@@ -31,8 +31,8 @@ export interface Segment {
   /** The length of the file. */
   fileBytes: number;
   /**
-   * False if this segment or a later one has an entry at or below `head.lastIndex`. Then the log
-   * cannot begin with this segment.
+   * It is false if this segment or a later one has an entry at or below `head.lastIndex`. Then the
+   * log cannot begin with this segment.
    */
   mayBeFirst: boolean;
   file: FileHandle | undefined;

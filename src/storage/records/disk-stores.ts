@@ -56,7 +56,7 @@ export type StoreRequestBody =
 export type StoreValue = Uint8Array | string | number | undefined;
 
 interface OpenStore {
-  /** True if some parts of a batch were written, but not its last one. */
+  /** It is true if some parts of a batch were written, but not its last one. */
   readonly isInBatch: boolean;
   /** Gives up the unfinished batch, if there is one. */
   abort(): void;
@@ -239,7 +239,8 @@ class OwnStore implements OpenStore {
   readonly #readings = new Map<number, StoreReading>();
   #nextReading = 1;
   /**
-   * True if there was no space for rewriting. It is not tried again before a write has succeeded.
+   * It is true if there was no space for rewriting. It is not tried again before a write has
+   * succeeded.
    */
   #isStarved = false;
 

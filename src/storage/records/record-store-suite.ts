@@ -12,7 +12,7 @@ import { numberKey } from "./record-index.ts";
 import type { RecordRange, RecordStore } from "./record-store.ts";
 
 export interface RecordStoreCapabilities {
-  /** True if the records are still there after the store was closed and opened again. */
+  /** It is true if the records are still there after the store was closed and opened again. */
   readonly persistent: boolean;
 }
 

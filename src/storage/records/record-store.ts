@@ -24,7 +24,7 @@ export interface RecordBatch {
 export interface RecordRange {
   readonly start: Uint8Array;
   readonly end?: Uint8Array;
-  /** True to read from the last key to the first. */
+  /** Reads from the last key to the first, if it is true. */
   readonly reverse?: boolean;
 }
 

@@ -82,7 +82,7 @@ export class SegmentStore {
   /** How many bytes rewriting may still read while other work waits. */
   #rewriteCredit = 0;
   #readings = 0;
-  /** True if a record has died or a segment was added since #isWasteful() was last false. */
+  /** It is true if a record has died or a segment was added since #isWasteful() was last false. */
   #mayBeWasteful = true;
   /** The disk is full. So dead records are removed even if there are few of them. */
   #isTight = false;

@@ -162,7 +162,7 @@ export class PartWriter {
     return this.#used === PART_ROOM_BYTES;
   }
 
-  /** True if the part should be written before more records are added. */
+  /** Tells whether the part should be written before more records are added. */
   get isFull(): boolean {
     return this.#used >= PART_BYTES_MAX;
   }

@@ -96,7 +96,8 @@ export interface DiskGauges {
    */
   readonly times: { readonly syncs: number; readonly syncMs: number; readonly commits: number; readonly commitMs: number };
   /**
-   * True if the disk has no space but what the log has reserved. `reserveBytes` of that are left.
+   * It is true if the disk has no space but what the log has reserved. `reserveBytes` of that are
+   * left.
    */
   readonly full: boolean;
   readonly reserveBytes: number;
@@ -110,7 +111,7 @@ export interface DiskReply {
   readonly id: number;
   readonly value?: DiskValue;
   readonly error?: WireError;
-  /** True if the error ends the storage. After that no request succeeds. */
+  /** It is true if the error ends the storage. After that no request succeeds. */
   readonly fatal?: boolean;
   readonly gauges?: DiskGauges;
   readonly progress?: DiskProgress;

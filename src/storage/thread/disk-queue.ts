@@ -31,7 +31,10 @@ export class DiskQueue {
   #log: LogRequest[] = [];
   #others: OtherRequest[] = [];
   #isWaiting = false;
-  /** True if background work has changed the size of the files, and this was not reported yet. */
+  /**
+   * It is true if background work has changed the size of the files, and this was not reported
+   * yet.
+   */
   #isSizeNews = false;
   readonly #onSettled: () => void;
 
@@ -45,8 +48,8 @@ export class DiskQueue {
   }
 
   /**
-   * True while the server works on a request that it will answer later. Requests of the log go on
-   * in the meantime.
+   * Tells whether the server works on a request that it will answer later. Requests of the log go
+   * on in the meantime.
    */
   get isWaiting(): boolean {
     return this.#isWaiting;

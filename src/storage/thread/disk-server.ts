@@ -250,7 +250,7 @@ export class DiskServer {
     return this.#log;
   }
 
-  /** True if the disk has no space, and the log uses what it has reserved. */
+  /** Tells whether the disk has no space, and the log uses what it has reserved. */
   get full(): boolean {
     return this.#log?.full === true;
   }

@@ -8,7 +8,10 @@ import type { Storage } from "../storage.ts";
 
 export interface DiskStorageOptions {
   readonly directory: string;
-  /** True to leave out every sync. Then acknowledged writes may be lost when the machine stops. */
+  /**
+   * Leaves out every sync, if it is true. Then acknowledged writes may be lost when the machine
+   * stops.
+   */
   readonly unsafeNoFsync: boolean;
   /**
    * How long to wait for another process that has the directory, in milliseconds. After that

@@ -10,7 +10,10 @@ import { createDiskServer, type DiskServer } from "./disk-server.ts";
 
 export interface DiskOptions {
   readonly directory: string;
-  /** True to leave out every sync. Then acknowledged writes may be lost when the machine stops. */
+  /**
+   * Leaves out every sync, if it is true. Then acknowledged writes may be lost when the machine
+   * stops.
+   */
   readonly unsafeNoFsync: boolean;
   /** How long to wait for another process that has the directory, in milliseconds. Default 0. */
   readonly waitForDirMs?: number | undefined;

@@ -101,8 +101,8 @@ export class ClusterObserver {
   /** Called with the id that a member's disk has. */
   onMember: ((name: string, id: MemberId) => void) | undefined;
   /**
-   * What the first broken invariant has said. It is not thrown into the tested code, which would
-   * take it for an error of its own.
+   * Keeps the error of the first broken invariant. It is not thrown into the tested code, which
+   * would take it for an error of its own.
    */
   #failure: Error | undefined;
 

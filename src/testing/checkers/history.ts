@@ -30,8 +30,8 @@ export interface ReadValue {
 }
 
 /**
- * What a client has asked for, and the answer if one came. Every value that is written is unique in
- * a simulation.
+ * Holds what a client has asked for, and the answer if one came. Every value that is written is
+ * unique in a simulation.
  */
 export type OperationBody =
   | {
@@ -138,8 +138,8 @@ export class CheckFailure extends Error {
 }
 
 /**
- * What was true at each revision. It is a simple record of all changes, and answers are compared
- * with it.
+ * The model knows what was true at each revision. It is a simple record of all changes, and
+ * answers are compared with it.
  */
 export class DataModel {
   readonly #keys = new Map<string, KeyVersion[]>();

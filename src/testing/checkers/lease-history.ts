@@ -29,7 +29,7 @@ export interface LeaseRecord {
   held: Lease | undefined;
   /** The call times of renewals by hand that have succeeded. */
   readonly renewals: number[];
-  /** True if a renewal got no answer. Then it is not known how long the lease lives. */
+  /** It is true if a renewal got no answer. Then it is not known how long the lease lives. */
   isRenewedPerhaps: boolean;
   revokeCalledAt: number | undefined;
   /** The time at which the first put of one of its keys was answered. */

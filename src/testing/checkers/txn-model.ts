@@ -15,7 +15,7 @@ export type RangeWish = Omit<RangeOp, "range" | "revision">;
 
 export interface RangeValues {
   readonly values: readonly ReadValue[];
-  /** Undefined if the answer has no count. */
+  /** It is undefined if the answer has no count. */
   readonly count: number | undefined;
   readonly more: boolean;
 }

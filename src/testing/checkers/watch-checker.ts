@@ -38,12 +38,12 @@ export interface WatchRecord {
   readonly prevKv: boolean;
   readonly only: "puts" | "deletes" | undefined;
   readonly onGap: "throw" | "reset";
-  /** True if the watch has asked for the present data first. */
+  /** It is true if the watch has asked for the present data first. */
   readonly initial: boolean;
   readonly batches: WatchedBatch[];
   /** Set if the watch ended with COMPACTED. */
   compactRevision: number | undefined;
-  /** True if the watch was still open at the end. Then it must have got everything. */
+  /** It is true if the watch was still open at the end. Then it must have got everything. */
   isLive: boolean;
 }
 

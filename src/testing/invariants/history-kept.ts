@@ -22,7 +22,7 @@ export interface HistoryRulesView {
 }
 
 export class HistoryKept implements Invariant {
-  /** Undefined while it is not known what may be removed. */
+  /** It is undefined while it is not known what may be removed. */
   rules: HistoryRulesView | undefined;
   readonly #compacted: { readonly at: number; readonly through: number }[] = [];
   readonly #now: () => number;

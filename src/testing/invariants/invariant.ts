@@ -1,7 +1,7 @@
 /**
- * What an invariant sees. Each invariant is a file of its own in this folder. It checks things as
- * they happen, and throws CheckFailure at the first event that breaks it. It keeps its own records,
- * and reads nothing of the members' code but the fields that are named here.
+ * Defines what an invariant sees. Each invariant is a file of its own in this folder. It checks
+ * things as they happen, and throws CheckFailure at the first event that breaks it. It keeps its
+ * own records, and reads nothing of the members' code but the fields that are named here.
  */
 import type { SnapshotBasis } from "../../core/kv/state/snapshot-basis.ts";
 import type { Configuration, MemberId } from "../../core/raft/configuration.ts";
@@ -32,7 +32,7 @@ export interface MachineView {
   readonly revision: number;
   readonly compactRevision: number;
   readonly clockMs: number;
-  /** True while an entry is being applied. */
+  /** It is true while an entry is being applied. */
   readonly applying: boolean;
   readonly table: Table;
   copy(): SnapshotBasis;
@@ -53,9 +53,9 @@ export interface MemberView {
   readonly lostLogs: readonly { readonly id: MemberId; readonly log: MemberLog }[];
   /** The monotonic clock of the member's machine. */
   now(): number;
-  /** True if the machine was suspended since the process began. */
+  /** It is true if the machine was suspended since the process began. */
   readonly hasSlept: boolean;
-  /** Undefined until the opening has come so far. */
+  /** It is undefined until the opening has come so far. */
   readonly raft: RaftView | undefined;
   readonly machine: MachineView | undefined;
 }

@@ -1,7 +1,7 @@
 /**
- * What a member's log holds, and what of it is on its disk. It is recorded from outside, from what
- * the storage was asked to write and what it has confirmed. So neither Raft's own records nor the
- * disk's have to be trusted.
+ * Tracks what a member's log holds, and what of it is on its disk. It is recorded from outside,
+ * from what the storage was asked to write and what it has confirmed. So neither Raft's own
+ * records nor the disk's have to be trusted.
  */
 import type { Configuration } from "../../core/raft/configuration.ts";
 import { decodeConfiguration } from "../../core/raft/configuration-codec.ts";
@@ -64,9 +64,9 @@ export class TermList {
 
 /** A member's disk, over all its restarts, until it is wiped. */
 export class MemberLog {
-  /** What the storage was asked to hold. */
+  /** Lists the entries that the storage was asked to hold. */
   readonly written: TermList = new TermList();
-  /** What the storage has confirmed. */
+  /** Lists the entries that the storage has confirmed. */
   readonly durable: TermList = new TermList();
   durableVote: Vote = { term: 0, votedFor: undefined };
   /**

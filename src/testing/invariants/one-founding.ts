@@ -19,7 +19,7 @@ export class OneFounding implements Invariant {
   readonly #holders = new Map<string, Set<string>>();
   /** The founding by which each member is active. */
   readonly #active = new Map<string, string>();
-  /** What the log of each founding member begins with. */
+  /** Records what the log of each founding member begins with. */
   readonly #begins = new Map<string, { readonly index: number; readonly disks: string }>();
   /** The highest index that any member knows to be committed. */
   #commitIndex = 0;

@@ -33,7 +33,7 @@ import { SimMachine, SimProcess } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
 
-/** What every program in front of a node must be able to do. */
+/** Every program in front of a node must have this interface. */
 export interface SimFront {
   readonly state: EngineState;
   isLeader(): boolean;
@@ -85,9 +85,9 @@ export interface SimNode<E extends SimFront = Engine> {
   boot: number;
   /** Counts how many times its machine has lost power. */
   powerLosses: number;
-  /** Undefined while the machine is down. */
+  /** It is undefined while the machine is down. */
   process: SimProcess | undefined;
-  /** Undefined until the node is open. */
+  /** It is undefined until the node is open. */
   engine: E | undefined;
   /** The reason why the last opening failed. */
   openingError: Error | undefined;

@@ -43,7 +43,7 @@ export class SimDisk {
     this.fileSystem = new SimFileSystem({ random: options.random.split("sectors") });
   }
 
-  /** True while a request does not return. It goes on when the disk is released. */
+  /** Tells whether a request does not return. It goes on when the disk is released. */
   get isHung(): boolean {
     return this.#isHung;
   }

@@ -57,8 +57,8 @@ export interface SimFault {
 
 interface Inode {
   /**
-   * What survives a loss of power. Sectors are replaced, never changed in place. So a sector of
-   * zeros, or a copy of the disk, costs nothing.
+   * These sectors survive a loss of power. Sectors are replaced, never changed in place. So a
+   * sector of zeros, or a copy of the disk, costs nothing.
    */
   durable: (Uint8Array | undefined)[];
   durableBytes: number;
@@ -199,7 +199,8 @@ export class SimFileSystem implements FileSystem {
   }
 
   /**
-   * From now on the disk has room for this many more bytes. Undefined means that there is no limit.
+   * Gives the disk room for this many more bytes from now on. Undefined means that there is no
+   * limit.
    */
   limit(freeBytes: number | undefined): void {
     this.#capacity = freeBytes === undefined ? Infinity : this.#usedSectors() + Math.floor(freeBytes / SIM_SECTOR_BYTES);

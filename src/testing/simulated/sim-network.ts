@@ -16,7 +16,7 @@ import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
-/** What happens to the frames in one direction between two members. */
+/** Says what happens to the frames in one direction between two members. */
 export interface LinkFaults {
   readonly delayMinMs: number;
   readonly delayMaxMs: number;
@@ -40,7 +40,7 @@ export const HEALTHY_LINK: LinkFaults = {
   cut: false,
 };
 
-/** What has happened to frames and links. */
+/** Counts what has happened to frames and links. */
 export interface NetworkCounts {
   sent: number;
   lost: number;

@@ -57,7 +57,7 @@ export class SimMachine {
     return Math.floor(WALL_EPOCH_MS + this.scheduler.now + this.wallOffsetMs);
   }
 
-  /** The same as now(), but it goes on while the machine is suspended. */
+  /** Returns the time as now() does, but goes on while the machine is suspended. */
   elapsedNow(): number {
     const sleepingMs = this.#suspendedAt === undefined ? 0 : this.scheduler.now - this.#suspendedAt;
     return this.now() + this.#sleptMs + sleepingMs;
@@ -117,7 +117,7 @@ export class SimProcess {
     this.applicationClock = new ProcessClock(this, { timer: "application", deferred: "application" });
   }
 
-  /** True if code of the process can run now. */
+  /** Tells whether code of the process can run now. */
   get isRunning(): boolean {
     return this.alive && !this.#paused && !this.machine.isSuspended;
   }

@@ -131,7 +131,7 @@ class RemoteClient {
     this.#begin();
   }
 
-  /** True if the client has stopped and waits for no answer. */
+  /** Tells whether the client has stopped and waits for no answer. */
   get isIdle(): boolean {
     return this.isStopped && this.#open.size === 0;
   }

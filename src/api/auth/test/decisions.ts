@@ -78,7 +78,10 @@ class Comparison {
     throw new Error(`${real === "allowed" ? "a leak" : "a wrong refusal"}: ${real} instead of ${expected}\n${facts}`);
   }
 
-  /** Who uses a lease must have the right to write all its keys. Without a caller, the application does it. */
+  /**
+   * Uses a lease, which needs the right to write all its keys. Without a caller, the application
+   * does it.
+   */
   #useLease(caller: BothCallers | undefined): void {
     const random = this.#random;
     const lease = random.pick(LEASES);

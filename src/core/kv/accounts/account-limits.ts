@@ -12,7 +12,7 @@ import { isBound } from "./grants.ts";
 
 export const LIMIT_NAMES = ["bytesMax", "keysMax", "watchesMax", "operationsPerSecondMax"] as const;
 
-/** What is left out has no limit. */
+/** Holds the value of each limit. A name that is left out has no limit. */
 export type LimitValues = { readonly [Name in (typeof LIMIT_NAMES)[number]]?: number | undefined };
 
 /** The limits of one user or prefix. A change makes a new object. */

@@ -173,7 +173,7 @@ export class Accounts {
     return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, roles, text });
   }
 
-  /** Of several grants for the same keys, the last one counts. */
+  /** Sets the grants of a role. If several are for the same keys, the last one counts. */
   #setRole(name: string, given: readonly Grant[]): RefusalCode | undefined {
     const grants = given
       .toSorted(compareGrants)

@@ -10,7 +10,7 @@ import { isCount } from "../../count.ts";
 import { NAME_LENGTH_MAX, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
-/** What is known of a caller. */
+/** Describes a caller: its user, and what else counts when it is judged. */
 export interface CallerFacts {
   /** It is empty if nobody has logged in. */
   readonly user: string;

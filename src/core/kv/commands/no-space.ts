@@ -127,7 +127,8 @@ export function withRefusals(record: Uint8Array, excesses: readonly (LimitExcess
 }
 
 /**
- * What an OP_NO_SPACE tells its caller. `used` and `max` are in bytes, or for "keysFull" in keys.
+ * An OP_NO_SPACE gives this answer to its caller. `used` and `max` are in bytes, or for "keysFull"
+ * in keys.
  */
 export interface NoSpace {
   readonly code: RefusalCode;

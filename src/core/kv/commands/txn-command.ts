@@ -13,7 +13,7 @@ import type { KeyInterval } from "../../bytes.ts";
  */
 export const TXN_OPS_MAX = 128;
 
-/** What a comparison looks at. */
+/** Names the field of a key that a comparison looks at. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 

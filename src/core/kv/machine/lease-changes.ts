@@ -1,6 +1,7 @@
 /**
- * What an entry does to leases, in slices. Either one lease ends with all its keys, because it is
- * due or was revoked, or many leases are renewed. Only one of the two is under way at a time.
+ * Applies an entry's changes to leases, in slices. Either one lease ends with all its keys,
+ * because it is due or was revoked, or many leases are renewed. Only one of the two is under way
+ * at a time.
  *
  * The keys of a lease are deleted in the order of their bytes and at one revision. The machine
  * decides when, and keeps count of the revisions.

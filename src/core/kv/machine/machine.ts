@@ -92,7 +92,7 @@ export interface MachineState {
   readonly appliedTerm: number;
 }
 
-/** What a machine is made of. */
+/** A machine is made with these options. */
 export interface KvMachineOptions {
   /** The table is empty or holds `state`. Only the machine may change it. */
   readonly table: Table;
@@ -122,7 +122,10 @@ export interface MachineEntry {
   readonly featureLevel: number;
   /** The session numbers of the commands, or undefined if they belong to no session. */
   readonly session?: BatchSession | undefined;
-  /** Who has called for the commands (accounts/caller.ts). Without it, all are the application's. */
+  /**
+   * Names the callers of the commands (accounts/caller.ts). If it is missing, all commands are the
+   * application's.
+   */
   readonly callers?: Uint8Array | undefined;
 }
 
@@ -311,7 +314,7 @@ export class KvMachine {
     return this.data.leases.count;
   }
 
-  /** True if an entry was begun and is not finished. */
+  /** Tells whether an entry was begun and is not finished. */
   get applying(): boolean {
     return this.#entry !== undefined;
   }
@@ -856,8 +859,8 @@ export class KvMachine {
   }
 
   /**
-   * True if a command has written only a part of its changes. The table then holds records that
-   * are newer than the revision.
+   * Tells whether a command has written only a part of its changes. The table then holds records
+   * that are newer than the revision.
    */
   get #isInsideCommand(): boolean {
     return this.#leaseChanges.isEnding || this.#deleting !== undefined || this.#txn !== undefined;

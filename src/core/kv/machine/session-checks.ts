@@ -29,7 +29,7 @@ const NO_BODY = new Uint8Array(0);
 
 /** Handles the commands of sessions. Each machine has one such object. */
 export class SessionApplying {
-  /** True while a command of a session is applied and its result is to be remembered. */
+  /** It is true while a command of a session is applied and its result is to be remembered. */
   isUnderWay = false;
   #isPlain = false;
   #isWanted = false;

@@ -15,7 +15,10 @@ export class TxnGrowth {
   isDone = false;
   readonly #data: RevisionedData;
   readonly #user: string | undefined;
-  /** From the first step on, it has only the tallies that grow too much. */
+  /**
+   * Holds the growth of each tally. From the first step on, it has only the tallies that grow too
+   * much.
+   */
   readonly #growths = new Map<LimitTally, Amount>();
   readonly #deleted: (Uint8Array | KeyInterval)[] = [];
   #walk: SpanWalk | undefined = undefined;

@@ -36,7 +36,7 @@ import { TxnPlanning, type PlannedTxn } from "./txn-plan.ts";
 import { TxnWeight } from "./txn-weight.ts";
 import { ANSWER_MORE, ANSWER_SUCCEEDED, closeAnswer, openAnswer } from "../results/txn-result.ts";
 
-/** What a transaction runs on. */
+/** A transaction runs on these data. */
 export interface TxnGround {
   readonly data: RevisionedData;
   readonly pins: Pins;
@@ -109,9 +109,9 @@ const COPIED_BYTES_A_RECORD_LOG2 = 12;
 /** Call step() until `isDone` is true. */
 export class TxnRun {
   refusal: TxnRefusal | undefined = undefined;
-  /** True if the transaction has written something and so makes a revision. */
+  /** It is true if the transaction has written something and so makes a revision. */
   changed = false;
-  /** True if the answers are longer than allowed. All of them are then left out. */
+  /** It is true if the answers are longer than allowed. All of them are then left out. */
   cut = false;
   /** The bytes of values that the puts have kept. */
   keptBytes = 0;
@@ -161,7 +161,8 @@ export class TxnRun {
   }
 
   /**
-   * True if the comparisons of the outermost transaction held. It is valid once the path is known.
+   * Tells whether the comparisons of the outermost transaction held. It is valid once the path is
+   * known.
    */
   get succeeded(): boolean {
     return this.#planning.root.succeeded;
@@ -172,7 +173,7 @@ export class TxnRun {
     return this.#ground.revision + (this.changed ? 1 : 0);
   }
 
-  /** True for a transaction in the log: all later entries wait until it is done. */
+  /** Tells whether the transaction is in the log. All later entries then wait until it is done. */
   get #holdsUpOthers(): boolean {
     return this.#ground.isNewest === undefined;
   }

@@ -40,13 +40,13 @@ export interface RangeReadingOptions {
    */
   readonly answerBytesMax?: number | undefined;
   /**
-   * True if nothing is written until the range is read to its end. Deleted keys are then skipped
-   * faster.
+   * It is true if nothing is written until the range is read to its end. Deleted keys are then
+   * skipped faster.
    */
   readonly isAlone?: boolean | undefined;
   /**
-   * True if the caller holds a pin of the revision. The revision can then be read even if it is
-   * compacted.
+   * It is true if the caller holds a pin of the revision. The revision can then be read even if it
+   * is compacted.
    */
   readonly pinned?: boolean | undefined;
 }
@@ -55,7 +55,7 @@ export interface RangeReadingOptions {
 export interface RangeBasis {
   readonly table: Table;
   readonly revision: number;
-  /** True if the table holds nothing newer than `revision` at this moment. */
+  /** It is true if the table holds nothing newer than `revision` at this moment. */
   readonly newest: boolean;
   /** Holds the revision. It is released at the end. */
   readonly pin: Pin;
@@ -76,8 +76,8 @@ export class RangeReading {
   readonly #page: boolean;
   readonly #cursor: TableCursor;
   /**
-   * True if the keys are counted one by one, because the table does not know their number at this
-   * revision.
+   * It is true if the keys are counted one by one, because the table does not know their number at
+   * this revision.
    */
   readonly #counting: boolean;
   readonly #counted: boolean;

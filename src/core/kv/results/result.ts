@@ -309,8 +309,8 @@ export class ResultReader {
   /** For a deletion: the number of deleted keys. */
   deleted = 0;
   /**
-   * True if the previous key-values, or the answers of a transaction, were longer than allowed and
-   * are left out.
+   * It is true if the previous key-values, or the answers of a transaction, were longer than
+   * allowed and are left out.
    */
   cut = false;
   readonly #bytes: Uint8Array;

@@ -82,7 +82,7 @@ export class SnapshotRestoring {
   #offset = 0;
   #crc = 0;
   #ended = false;
-  /** True while the tallies of limits have not seen the restored accounts. */
+  /** It is true while the tallies of limits have not seen the restored accounts. */
   #hasNewAccounts = false;
   #revision = 0;
   #compactRevision = 0;

@@ -74,8 +74,8 @@ export class LeaseTable {
   readonly #several: Map<number, RecordSet> = new Map();
   #size = 0;
   /**
-   * True while a state is restored. The leases are then those of the state's end, so none may end
-   * before that.
+   * It is true while a state is restored. The leases are then those of the state's end, so none
+   * may end before that.
    */
   #restoring = false;
 

@@ -56,7 +56,10 @@ export interface Session {
   readonly low: number;
   readonly window: number;
   readonly lifeMs: number;
-  /** Who has opened the session of a client (sessionOwnerOf). Nobody else gets its answers. */
+  /**
+   * Names the caller that has opened the session of a client (sessionOwnerOf). Nobody else gets
+   * its answers.
+   */
   owner: string;
   dueMs: number;
   acked: number;
@@ -307,7 +310,7 @@ export class SessionTable {
     return ((session.what[at]! >>> 16) & KEPT_BYTES) !== 0;
   }
 
-  /** False if the bytes of an answer are missing although its slot says that they are kept. */
+  /** Tells whether each answer has its bytes, if its slot says that they are kept. */
   get isWhole(): boolean {
     for (const session of this.#all) {
       for (let sequence = session.acked + 1; sequence <= session.highest; sequence++) {

@@ -78,7 +78,7 @@ export class KeyIndex {
     return this.#buffers.length * SEGMENT_WORDS * 4 * (SEGMENTS_MASK + 1);
   }
 
-  /** True if replaced segments wait for reclaim(). */
+  /** Tells whether replaced segments wait for reclaim(). */
   get retired(): boolean {
     return this.#retired.length > 0;
   }

@@ -98,8 +98,8 @@ export const CONTROL_RECLAMATIONS = 0;
 export const CONTROL_DEPTH = 16;
 export const CONTROL_SLOTS_SEQUENCE = 32;
 /**
- * From here on, each slot has two words, the low one first. Slot 0 is the published revision, an
- * integer in two words. The others are floating-point numbers.
+ * The slots begin here. Each has two words, the low one first. Slot 0 is the published revision,
+ * an integer in two words. The others are floating-point numbers.
  */
 export const CONTROL_SLOTS = 48;
 export const SHARED_SLOTS = 16;

@@ -31,7 +31,7 @@ export class SharedControl {
   readonly words: Uint32Array = new Uint32Array(this.buffer);
   readonly #float: Float64Array = new Float64Array(1);
   readonly #halves: Uint32Array = new Uint32Array(this.#float.buffer);
-  /** What the slots hold. */
+  /** Keeps a copy of the values in the slots. */
   readonly #slots: Float64Array = new Float64Array(SHARED_SLOTS);
   #published = 0;
   #reclamations = 0;

@@ -56,7 +56,7 @@ export interface ModelLease {
   readonly id: string;
   readonly ttlMs: number;
   readonly dueMs: number;
-  /** True if the lease ends with its last key. */
+  /** It is true if the lease ends with its last key. */
   readonly ofPut: boolean;
 }
 

@@ -136,7 +136,7 @@ export class WatchCohort {
     return distance < 0 ? Number.POSITIVE_INFINITY : distance;
   }
 
-  /** True if a part of the revision under way may have been sent to members. */
+  /** Tells whether a part of the revision under way may have been sent to members. */
   get isAmid(): boolean {
     return this.#underWay > 0 && this.members.size > 0;
   }

@@ -23,7 +23,7 @@ export interface UnpackedEvent {
   readonly kind: "put" | "delete";
   /** For a deletion, only `key` and `modRevision` are set. */
   readonly kv: UnpackedKv;
-  /** True for a put of a key that did not exist before. */
+  /** It is true for a put of a key that did not exist before. */
   readonly created: boolean;
   readonly cause: DeletionCause | undefined;
   readonly prevKv: UnpackedKv | undefined;

@@ -94,7 +94,7 @@ export class WatchHub {
   readonly #progress: Set<Watcher> = new Set();
   #outputs: WatchOutput[] = [];
   readonly #outlet: CohortOutlet;
-  /** What all watchers together have received and not given back as credit. */
+  /** Counts the bytes that all watchers together have received and not given back as credit. */
   #owedBytes = 0;
   #keyBytes = 0;
   #exhausted = false;
@@ -127,7 +127,7 @@ export class WatchHub {
     return this.#keyBytes;
   }
 
-  /** True if another call of pump() would find work. */
+  /** Tells whether another call of pump() would find work. */
   get behind(): boolean {
     return this.#exhausted || this.#waiting.size > 0 || this.#early.size > 0 || this.#cohorts.length > 0;
   }

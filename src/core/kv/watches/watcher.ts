@@ -7,7 +7,7 @@ import type { Pin } from "../table/pins.ts";
 import type { RangeReading } from "../reads/range.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
-/** What a watcher asks for. */
+/** A watcher asks for events with this request. */
 export interface WatchRequest {
   /** A number that no other watcher of the hub has. */
   readonly id: number;
@@ -20,7 +20,7 @@ export interface WatchRequest {
   readonly fromRevision: number | undefined;
   readonly prevKv: boolean;
   readonly only: "puts" | "deletes" | undefined;
-  /** True if the watch begins with a reset, which contains the present key-values. */
+  /** It is true if the watch begins with a reset, which contains the present key-values. */
   readonly initial: boolean;
   readonly onGap: "throw" | "reset";
 }
@@ -48,7 +48,7 @@ export interface WatchOutput {
   /** For "ended": the watcher needed history at or before this revision. */
   readonly compactRevision: number | undefined;
   /**
-   * True if the watcher's next output continues this one, at the same revision.
+   * It is true if the watcher's next output continues this one, at the same revision.
    *
    * A reset above RESET_BYTES_MAX is sent in this way. If the next output is a reset of another
    * revision, the reset began anew, and the parts before it are void. The events of a revision
@@ -72,7 +72,7 @@ export class Watcher {
    */
   skip = 0;
   creditBytes = 0;
-  /** What was sent and not given back as credit since. */
+  /** Counts the bytes that were sent and have not come back as credit. */
   owedBytes = 0;
   /** When something was last sent to the watcher, on the clock of the caller of pump(). */
   toldAt: number = Number.NEGATIVE_INFINITY;
@@ -84,7 +84,7 @@ export class Watcher {
   from = 0;
   /** Set in a cohort if the revision under way has events for the watcher. */
   part: RevisionPart | undefined = undefined;
-  /** True if the watcher needs events that are gone. */
+  /** It is true if the watcher needs events that are gone. */
   gap = false;
   /**
    * Set while the watcher is being reset: the reason, the pin, and the part that is being read.

@@ -79,7 +79,7 @@ interface DiskWrite {
   readonly messages: readonly Message[];
 }
 
-/** What survives a crash, and the writes that are still on their way. */
+/** Holds what survives a crash, and the writes that are still on their way. */
 export class TestDisk {
   vote: Vote = { term: 0, votedFor: undefined };
   base: SnapshotMeta;

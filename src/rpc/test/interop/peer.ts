@@ -1,6 +1,6 @@
 /**
- * What the interoperability tests need from a gRPC implementation, as client and as server.
- * Messages are google.protobuf.BytesValue.
+ * Defines what the interoperability tests need from a gRPC implementation, as client and as
+ * server. Messages are google.protobuf.BytesValue.
  */
 import type { MethodKind } from "../../grpc/method.ts";
 

@@ -1,6 +1,7 @@
 /**
- * What etcd 3.7 answers to each call, for each kind of user. The rows are asked in order on one
- * server, and each row from left to right. So a lease that one user has revoked is gone for the next.
+ * Lists what etcd 3.7 answers to each call, for each kind of user. The rows are asked in order on
+ * one server, and each row from left to right. So a lease that one user has revoked is gone for
+ * the next.
  */
 import { bytes } from "../wire.ts";
 import { idOf, keys, READ, READ_WRITE, WRITE, type ServerAccounts } from "./accounts.ts";
@@ -16,7 +17,9 @@ export interface TableRow {
   readonly cells: Cells;
   /** Returns what is added to "OK" from a response. */
   readonly seen?: (response: any) => unknown;
-  /** What root gets from this server instead, and how the documentation names the difference. */
+  /**
+   * Says what root gets from this server instead, and how the documentation names the difference.
+   */
   readonly ours?: readonly [outcome: string, told: string];
 }
 

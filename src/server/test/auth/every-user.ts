@@ -44,7 +44,7 @@ export const CANDIDATE: string = idOf(2);
 /** This lease has no keys. */
 export const EMPTY: string = idOf(3);
 
-/** What a request needs, and what it does when it is served. */
+/** Says what a request needs, and what it does when it is served. */
 export interface Expectation {
   readonly needs: Needs;
   /** The outcome for those who are served. Default: OK. */

@@ -59,7 +59,10 @@ export function call<Name extends RpcName>(name: Name, request?: RequestOf<Name>
 /** These streams end by themselves, and are read to their end. */
 const ENDING_STREAMS: ReadonlySet<RpcName> = new Set(["KV.RangeStream", "Maintenance.Snapshot"]);
 
-/** What a server has answered so far. A stream stays open, and adds to it until it is closed. */
+/**
+ * Collects what a server has answered so far. A stream stays open, and adds to it until it is
+ * closed.
+ */
 export class Answer<Response = any> {
   readonly messages: Response[] = [];
   /** The name of the code and the text, if the call has failed. */

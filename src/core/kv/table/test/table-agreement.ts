@@ -32,7 +32,7 @@ export interface AgreementOptions {
   readonly steps: number;
   readonly runs: number;
   readonly seed: number;
-  /** Whether fast-check searches for the shortest sequence that fails. Default: true. */
+  /** Lets fast-check search for the shortest sequence that fails. Default: true. */
   readonly shrinks?: boolean;
 }
 
