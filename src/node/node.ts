@@ -274,7 +274,9 @@ export class Node {
       onCalled: (name) => this.#enrolment.onCalled(name),
     });
     this.#addresses = new MemberAddresses(this.#context);
-    this.#transfers = new LeadershipTransfers(this.#context);
+    this.#transfers = new LeadershipTransfers(this.#context, (call, timeoutMs, done) =>
+      this.#addRead({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, this.#turnNow, done),
+    );
     this.#dataCheck = new DataCheck(this.#context, {
       onJudged: (isRight) => this.#onDataJudged(isRight),
       isReceiving: () => this.#snapshots.isReceiving,

@@ -8,6 +8,7 @@ import type { Engine } from "../client/engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 import { EngineError, type AnyEngineError } from "../errors.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { createTestCluster } from "./test-cluster.ts";
 
 type Three = readonly [SimNode, SimNode, SimNode];
 
@@ -264,6 +265,17 @@ test("a node becomes the member that was added for its address, also if the lead
     const { members } = cluster.inside(lost)!.raft!.configuration;
     assert.deepEqual(members.map(({ name }) => name).toSorted(), ["n1", "n2", "n3", "n4"]);
   }
+});
+
+test("a member that still knows an earlier leader does not say that leadership has moved to it", async (t) => {
+  const cluster = await createTestCluster({ seed: 1 });
+  t.after(() => cluster.close());
+  const first = await cluster.leader();
+  const [behind, second] = cluster.engines.filter((engine) => engine !== first) as [Engine, Engine];
+  cluster.partition([first.name, second.name], [behind.name]);
+  await first.cluster.moveLeader(second.memberId);
+  assert.equal(behind.leader()?.id, first.memberId);
+  await assert.rejects(behind.cluster.moveLeader(first.memberId, { timeoutMs: 200 }), { code: "TIMEOUT" });
 });
 
 test("a single member has nobody to whom it could move leadership", async () => {

@@ -43,4 +43,5 @@ export const REGRESSIONS: readonly Regression[] = [
     found: "the check for answers in time blamed the others for a member that had failed on a full disk",
   },
   { seed: 455_501_482, found: "the simulated operator moved the leadership to a node that had no id yet" },
+  { seed: 818_431_809, found: "a member that had been paused said that leadership had moved to a leader of the past" },
 ];

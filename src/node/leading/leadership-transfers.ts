@@ -56,7 +56,15 @@ interface Move {
    */
   wasAsked: boolean;
   wasAskedEarlier: boolean;
+  /**
+   * "yes" once a leader has answered since the call was made. Until then, this member may know only
+   * a leader that was replaced long ago.
+   */
+  isCurrent: "no" | "asked" | "yes";
 }
+
+/** Calls `done` after a linearizable read, which fails the call itself if it takes too long. */
+type CatchUp = (call: CallId, timeoutMs: number, done: () => void) => void;
 
 /** A request, and what the leader has decided. */
 interface Judged {
@@ -67,6 +75,7 @@ interface Judged {
 /** Each node has one. */
 export class LeadershipTransfers implements TurnPart, PendingCalls {
   readonly #context: NodeContext;
+  readonly #catchUp: CatchUp;
   readonly #moves = new Map<CallId, Move>();
   /**
    * Only used on the leader. It holds the newest request of each member. The request may come
@@ -74,7 +83,8 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
    */
   readonly #judged = new Map<MemberId, Judged>();
 
-  constructor(context: NodeContext) {
+  constructor(context: NodeContext, catchUp: CatchUp) {
+    this.#catchUp = catchUp;
     this.#context = context;
   }
 
@@ -96,6 +106,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
       giveUpAt: Number.POSITIVE_INFINITY,
       wasAsked: false,
       wasAskedEarlier: false,
+      isCurrent: "no",
     });
   }
 
@@ -130,6 +141,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     if (isFulfilled(move, leader)) {
       // Nobody can rely on the new leader before it has committed an entry.
       if (raft.termAt(raft.commitIndex) !== raft.term) return;
+      if (move.isCurrent !== "yes" && raft.leaseUntil() <= now) return this.#confirm(call, move, now);
       this.#moves.delete(call);
       this.#context.post({ kind: "moved", call });
       return;
@@ -148,9 +160,20 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     }
   }
 
+  #confirm(call: CallId, move: Move, now: number): void {
+    if (move.isCurrent === "asked") return;
+    move.isCurrent = "asked";
+    // The read ends later than the move, whose error tells whether a transfer may have begun.
+    this.#catchUp(call, Math.max(0, move.deadline - now) + 1, () => {
+      move.isCurrent = "yes";
+      this.#context.wake();
+    });
+  }
+
   #onOutcome(call: CallId, move: Move, outcome: MoveOutcome, now: number): void {
     if (outcome === "begun") {
       move.wasAsked = true;
+      move.isCurrent = "yes";
       move.giveUpAt = now + SHOWN_WITHIN * this.#context.options.electionTimeoutMs;
       return;
     }
