@@ -16,6 +16,7 @@ import { RpcClient } from "../rpc/index.ts";
 import { CERTIFICATE, KEY } from "../rpc/test/certificate.ts";
 import { serve, type ServeOptions } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
+import { internalsOf } from "../client/opening/engine-internals.ts";
 
 void test("Invalid options are refused before the server listens", async (context) => {
   const { engine, address } = await startServed(context);
@@ -115,8 +116,9 @@ void test("A call that fails because of a fault in the server is logged, but not
   const fault = (): never => {
     throw new TypeError("a fault");
   };
-  Object.defineProperty(engine, "put", { value: fault });
-  Object.defineProperty(engine.maintenance, "status", { value: fault });
+  const { calls } = internalsOf(engine)!.context;
+  Object.defineProperty(calls, "writes", { value: fault });
+  Object.defineProperty(calls, "inspect", { value: fault });
   const [address = ""] = server.addresses;
   const client = new WireClient(context, address);
   for (let i = 0; i < 20; i++) {

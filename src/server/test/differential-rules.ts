@@ -26,6 +26,8 @@ export interface Situation {
   readonly newest: number;
   /** It is true if the servers may be stopped and started. */
   readonly canStop: boolean;
+  /** It is true if the step unlocks a key that exists, and does not have the lease of its name. */
+  readonly unlocksOtherKey: boolean;
 }
 
 /**
@@ -65,6 +67,11 @@ export const RULES: readonly Rule[] = [
     why: "the member that is asked refuses it. On the other members and after a kill, etcd 3.4 leaves out the reads and writes.",
     leavesOut: (step, { canStop, oldest, newest }) =>
       canStop && step.kind === "call" && step.method === "Txn" && hasRevisionOutside(step.request, oldest, newest),
+  },
+  {
+    what: "Unlock of a key that is no lock's",
+    why: "etcd deletes any key that it is given. This server leaves it as it is (server/serve.auth-calls.process.test.ts).",
+    leavesOut: (_step, { unlocksOtherKey }) => unlocksOtherKey,
   },
   {
     what: "Compact of a revision below 2",

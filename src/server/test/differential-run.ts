@@ -88,7 +88,9 @@ class Comparison {
 
   async #take(template: Step): Promise<Omit<Difference, "steps"> | undefined> {
     const { theirs, ours } = this.#pair;
+    const unlocksOtherKey = template.kind === "recipe" && template.method === "Unlock" && (await theirs.isOtherKey(template));
     const situation = (): Situation => ({
+      unlocksOtherKey,
       hasFutureWatch: (stream) => ours.hasFutureWatch(stream, this.#revision),
       hasCompactedWatch: (stream) => ours.hasCompactedWatch(stream),
       oldest: Math.max(0, ...this.#compacted),

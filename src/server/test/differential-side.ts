@@ -90,6 +90,14 @@ export class Side {
   }
 
   /** Takes a step and returns its outcome. The revisions of the step must be numbers. */
+  /** Tells whether the key of an Unlock exists, and has another lease than its name says. */
+  async isOtherKey(unlock: Step & { readonly kind: "call" | "recipe" }): Promise<boolean> {
+    const { key } = unlock.request as { readonly key: Uint8Array };
+    const [kv] = (await this.#connection(unlock.member).client.call("etcdserverpb.KV", "Range", { key })).kvs;
+    const named = Buffer.from(key).toString().split("/").at(-1);
+    return kv !== undefined && BigInt.asIntN(64, BigInt(`0x${kv.lease}`)).toString(16) !== named;
+  }
+
   async take(step: Step): Promise<unknown> {
     switch (step.kind) {
       case "call":
