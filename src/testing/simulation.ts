@@ -22,6 +22,7 @@ import { TxnWorkload } from "./workloads/txn-workload.ts";
 import { drawPlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
 import { checkWatch } from "./checkers/watch-checker.ts";
 import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
+import { internalsOf } from "../client/opening/engine-internals.ts";
 
 /** The cluster did not come back after everything had healed. */
 export class LivenessFailure extends Error {
@@ -255,7 +256,9 @@ class Simulation {
 
   async #recover(): Promise<void> {
     if (this.#plan.removesMembers) await this.#until("all removed members are back", () => this.#removals.isWhole);
-    await this.#until("all members are ready", () => this.#healthy().every((node) => node.engine?.state.kind === "ready"));
+    // An engine that the last fault is still closing has the state "ready", too.
+    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.ended;
+    await this.#until("all members are ready", () => this.#healthy().every(isReady));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
       await this.#until("all members vote", () =>
         this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true),
@@ -282,7 +285,12 @@ class Simulation {
     const { engine } = node;
     const recorded = this.#workload.record(operation, async () => (await engine?.put("key/final", value))?.revision);
     recorded.then(
-      () => (operation.outcome === "ok" ? done() : this.#finalWrite(node, done)),
+      () => {
+        if (operation.outcome === "ok") done();
+        // A write that is refused at once must let time pass. Otherwise the run would never end.
+        else if (this.#cluster.scheduler.now > operation.call) this.#finalWrite(node, done);
+        else this.#cluster.scheduler.after(STEP_MS, () => this.#finalWrite(node, done));
+      },
       (error: unknown) => this.onRejection(error),
     );
   }

@@ -103,7 +103,6 @@ export class SimpleAccounts {
         break;
       case "setLimits":
       case "logIn":
-      case "setLimits":
         break;
     }
   }
