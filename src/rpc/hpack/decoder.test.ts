@@ -334,7 +334,10 @@ test("A token that comes again is not decoded again, and no other token is taken
     return block!;
   };
   const token = "eyJhbGciOiJFZERTQSJ9".repeat(30);
-  assert.equal(pass("token", token).fields[0], pass("token", token).fields[0]);
+  const first = pass("token", token);
+  assert.equal(pass("token", token), first);
+  const withMore = encode(encoder, Object.entries({ token, "grpc-timeout": "5S" }));
+  assert.equal(decoder.decode(withMore, 0, withMore.length)?.fields[0], first.fields[0]);
   for (const other of [`${token.slice(0, -1)}8`, `${token}9`, token.slice(0, -1), "short"]) {
     pass("token", other);
     pass("token", token);

@@ -3,9 +3,9 @@
  * the dynamic table.
  *
  * The decoder never throws. It returns undefined for a malformed block. The connection must end
- * then, because the tables of the two sides differ from that moment on. Blocks that only refer to
- * table entries are remembered. So the requests of a busy connection, which repeat, are decoded by
- * comparing bytes. So is a token that a client sends with each call and keeps out of the table.
+ * then, because the tables of the two sides differ from that moment on. Blocks that do not change
+ * the table are remembered. So the requests of a busy connection, which repeat, are decoded by
+ * comparing bytes. So is a token that comes again in a block whose other fields differ.
  */
 import {
   CREDENTIAL_NAMES,
@@ -19,9 +19,14 @@ import {
 import { huffmanDecode, huffmanDecodedBytesMax } from "./huffman.ts";
 import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
 
-/** The number of blocks that are remembered for a connection, and the length of the longest. */
+/**
+ * The number of blocks that are remembered for a connection, and the length of the longest. A
+ * block with a token that is signed with RSA has about 600 bytes.
+ */
 const REMEMBERED_MAX = 4;
-const REMEMBERED_BYTES_MAX = 128;
+const REMEMBERED_BYTES_MAX = 1_024;
+/** Up to this length, a loop compares bytes faster than a call of `Buffer.compare` does. */
+const LOOP_BYTES_MAX = 64;
 
 /** The last credential is remembered too, if its encoded value has between this many bytes. */
 const LONG_VALUE_BYTES_MIN = 48;
@@ -141,8 +146,9 @@ export class HpackDecoder {
     next: for (let i = 0; i < remembered.length; i++) {
       const bytes = remembered[i]!.bytes;
       if (bytes.length !== length) continue;
-      for (let j = 0; j < length; j++) if (bytes[j] !== source[start + j]) continue next;
-      return remembered[i]!.block;
+      const looped = Math.min(length, LOOP_BYTES_MAX);
+      for (let j = 0; j < looped; j++) if (bytes[j] !== source[start + j]) continue next;
+      if (looped === length || source.compare(bytes, 0, length, start, start + length) === 0) return remembered[i]!.block;
     }
     return undefined;
   }
