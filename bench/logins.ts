@@ -73,7 +73,11 @@ async function storms(program: string, directoryPrefix: string, size: Size): Pro
     const { token } = await writer!.call(AUTH, "Authenticate", { name: "root", password: PASSWORD });
     await Promise.all(clients.map((client) => client.call(AUTH, "AuthStatus", {})));
     const put = { key: Buffer.from("key"), value: Buffer.alloc(256) };
-    const write = () => writer!.call("etcdserverpb.KV", "Put", put, { ...PATIENT, headers: ["token", token] });
+    const write = () =>
+      writer!.call("etcdserverpb.KV", "Put", put, { ...PATIENT, headers: ["token", token] }).catch((error: unknown) => {
+        // etcd gives up on some writes during the logins. Such a write counts with the time it took.
+        if (program === "ours") throw error;
+      });
     await p99During(sleep(size.calmMs), write); // This only warms up.
     const results: Storm[] = [];
     for (const names of [users, users.map(() => "shared")]) {
