@@ -50,6 +50,8 @@ async function fill(): Promise<string> {
     // oxlint-disable-next-line no-await-in-loop -- one after another
     await engine.put("k", VALUE, { timeoutMs: 60_000 }).catch((error: unknown) => failures.add(String(error)));
     acknowledgedAt = performance.now();
+    // The node may have closed a file since the last time, and would use that descriptor again.
+    if (hoarded.length > 0) hoard();
   }
   return `${engine.state.kind} ${[...failures].join("; ")}`;
 }
