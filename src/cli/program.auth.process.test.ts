@@ -113,7 +113,7 @@ for (const program of PROGRAMS) {
     await context.test("a lock logs in again when its token has ended, and is lost with its right", async () => {
       const lock = startCommand(context, alice, "lock app/l --ttl 2");
       await lock.printed(/app\/l\//);
-      // The same password, set again, ends the user's tokens.
+      // Setting a password ends the user's tokens, even if it is the same password.
       await root.says("user passwd alice", "user alice has a new password\n", { stdin: "wonder land" });
       const [, lease = ""] = /app\/l\/([0-9a-f]+)/.exec(lock.stdout()) ?? [];
       const kept = startCommand(context, alice, `lease keep-alive ${lease}`);

@@ -3,8 +3,8 @@
  * data directory, and `serve` looks for it. The server makes the change through the log, as the
  * trusted application, so all members stay equal. Nothing of this can be reached over the network.
  *
- * Whoever may write files as the server's user could replace all data anyway. So the owner of the
- * request is the proof, and the request needs no secret.
+ * The request needs no secret, because the owner of its file proves the access. A person who may
+ * write files as the server's user could replace all data anyway.
  */
 import { constants } from "node:fs";
 import { open, readFile, rename, rm, stat, unlink } from "node:fs/promises";

@@ -37,7 +37,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN, log });
     const next = batchesOf(client.watch("app/n"));
     const writes: Promise<number>[] = [];
-    // The same password, set again, ends the tokens. Writes are under way at that moment.
+    // Each round sets the password again, which ends the tokens while writes are under way.
     for (let round = 0; round < 5; round++) {
       const before = links.length;
       const changed = auth.changePassword("app", "right");

@@ -18,8 +18,8 @@ export interface OidcOptions {
   /** The claim that names the user. Default "sub". Dots lead into objects, as in "a.b". */
   readonly userClaim?: string | undefined;
   /**
-   * The claim that lists the roles. With it, a person needs no account, and is called "oidc:NAME".
-   * Without it, the user claim names an account, and the roles of that account count.
+   * The claim that lists the roles. A person then needs no account, and is called "oidc:NAME". If
+   * this option is missing, the user claim names an account, and that account's roles count.
    */
   readonly rolesClaim?: string | undefined;
   /** Lets the role root count for the issuer's tokens. Default false. */

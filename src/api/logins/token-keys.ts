@@ -96,7 +96,7 @@ function readPart(given: string | Uint8Array | undefined, argument: string): Key
   try {
     const found = statSync(given);
     if (found.size > FILE_BYTES_MAX) throw new RangeError("it is larger than 64 KiB");
-    // What was read from a pipe is gone, and reading it again would block.
+    // Only a regular file is read again later. A second read of a pipe would block.
     return { bytes: Uint8Array.from(readFileSync(given)), file: found.isFile() ? path.resolve(given) : undefined };
   } catch (cause) {
     // The error does not repeat the text, which may be a secret that was given in place of a path.

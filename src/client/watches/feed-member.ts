@@ -125,7 +125,7 @@ export class FeedMember {
     let isWanted = true;
     const deny = (error: unknown): void => {
       if (!isWanted) return;
-      // What the reader has not taken is dropped.
+      // Drop the events that the reader has not taken yet, because it has lost the right to them.
       this.close();
       reader.onEnd(asEngineError(error));
     };

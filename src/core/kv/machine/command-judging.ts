@@ -2,8 +2,8 @@
  * Judges a command where it is applied. If only the server judged, a write could wait in a queue
  * while its right is revoked, and would be applied all the same.
  *
- * Who uses a lease must have the right to write all of its keys. A lease may have a million keys,
- * so they are judged in slices.
+ * A caller who uses a lease must have the right to write all of its keys. A lease may have a
+ * million keys, so they are judged in slices.
  */
 import type { Caller } from "../accounts/caller.ts";
 import { isJudged, judge, NEEDS_ADMIN, type Denial, type Need } from "../accounts/judge.ts";
