@@ -29,6 +29,7 @@ import { Sender } from "./sender.ts";
 import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
 import { Stream, type StreamListener, type StreamReset } from "./stream.ts";
 import type { Turn } from "./turn-end-writes.ts";
+import { StreamTable } from "./stream-table.ts";
 
 /**
  * How long received bytes are still read and dropped after a GOAWAY that ends the connection at
@@ -46,7 +47,7 @@ export class Http2Connection {
   readonly limits: Http2Limits;
   readonly sender: Sender;
   readonly decoder: HpackDecoder;
-  readonly streams: Map<number, Stream> = new Map();
+  readonly streams: StreamTable = new StreamTable();
   readonly closedStreams: ClosedStreams = new ClosedStreams();
   readonly receiveWindow: ReceiveWindow;
   readonly controlBudget: TokenBucket;
@@ -146,7 +147,7 @@ export class Http2Connection {
       send: this.sender.initialWindow,
       receive: this.limits.streamWindowBytes,
     });
-    this.streams.set(stream.id, stream);
+    this.streams.add(stream);
     if (this.lastStreamId >= STREAM_ID_MAX - 2) {
       // There are no further ids (RFC 9113, section 5.1.1), so this is the last stream. No GOAWAY
       // is sent, because it would end this stream too.
@@ -296,7 +297,7 @@ export class Http2Connection {
     });
     stream.headReceived = true;
     stream.remoteEnded = end;
-    this.streams.set(id, stream);
+    this.streams.add(stream);
     this.controlBudget.earn();
     stream.listener = this.#events.onRequest(stream, block, end);
     return stream;
@@ -336,7 +337,7 @@ export class Http2Connection {
     if (code !== Http2ErrorCode.NO_ERROR)
       this.#farewell = `the peer said ${errorCodeName(code)}${reason === "" ? "" : ` ${JSON.stringify(reason)}`}`;
     if (!this.isServer) {
-      for (const stream of [...this.streams.values()]) {
+      for (const stream of this.streams.values()) {
         if (stream.id > lastStreamId) this.onPeerReset(stream, Http2ErrorCode.REFUSED_STREAM, true, "the server is going away");
       }
       this.#events.onGoaway(code, reason);
@@ -424,7 +425,7 @@ export class Http2Connection {
   #removeStream(stream: Stream, resetByUs: boolean): void {
     if (stream.isClosed) return;
     stream.isClosed = true;
-    this.streams.delete(stream.id);
+    this.streams.delete(stream);
     if (this.isServer) this.closedStreams.add(stream.id, resetByUs);
     if (resetByUs && !stream.remoteEnded && stream.receiveWindow > 0) {
       // No more bytes can arrive than the window of the connection allows. Anything that we allow
@@ -483,7 +484,7 @@ export class Http2Connection {
     const code = error?.code ?? Http2ErrorCode.NO_ERROR;
     let reason = "the connection was closed";
     if (error !== undefined) reason = error.by === "us" ? error.message : error.by === "peer" ? this.#farewell : error.reason;
-    const streams = [...this.streams.values()];
+    const streams = this.streams.values();
     this.streams.clear();
     for (const stream of streams) {
       stream.isClosed = true;

@@ -82,6 +82,8 @@ export class Stream {
   /** It is true while the stream is in the sender's list of streams that can send. */
   isScheduled = false;
   nextScheduled: Stream | undefined = undefined;
+  /** This belongs to StreamTable. */
+  nextInBucket: Stream | undefined = undefined;
   wantsWritable = false;
   /**
    * When a check first found that the waiting data makes no progress. It is 0 if no data waits.

@@ -1,0 +1,32 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import fc from "fast-check";
+import type { Stream } from "./stream.ts";
+import { StreamTable } from "./stream-table.ts";
+
+test("the table holds what a Map would hold, whichever ids the peer skips", () => {
+  const step = fc.record({ skipped: fc.constantFrom(0, 0, 3, 63, 1_023), closes: fc.option(fc.nat()) });
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 300, size: "max" }), (steps) => {
+      const table = new StreamTable();
+      const map = new Map<number, Stream>();
+      const all: Stream[] = [];
+      for (const { skipped, closes } of steps) {
+        const stream = { id: (all.at(-1)?.id ?? -1) + 2 + 2 * skipped, nextInBucket: undefined } as Stream;
+        all.push(stream);
+        table.add(stream);
+        map.set(stream.id, stream);
+        // The stream may have been closed before.
+        const closed = closes === null ? undefined : all[closes % all.length]!;
+        if (closed !== undefined) table.delete(closed);
+        map.delete(closed?.id ?? 0);
+        assert.equal(table.size, map.size);
+      }
+      for (const { id } of all) assert.equal(table.get(id), map.get(id));
+      assert.deepEqual(
+        table.values().map(({ id }) => id),
+        [...map.keys()],
+      );
+    }),
+  );
+});
