@@ -11,6 +11,7 @@ import { Script } from "node:vm";
 import { getEnvironmentData, isMainThread, setEnvironmentData } from "node:worker_threads";
 import { crc32 } from "node:zlib";
 import { CodeCache } from "./code-cache.ts";
+import { optimiseLate } from "./v8-tuning.ts";
 
 /**
  * The cache is written this long after the start. V8 compiles a function at its first call, so by
@@ -41,6 +42,8 @@ export function runPreparedScript(dist: string, name: string): void {
   if (directories.length > 0 && (cachedData === undefined || script.cachedDataRejected === true)) writeLater(cache, script);
   const moduleUrl = pathToFileURL(path.join(dist, "index.js")).href;
   (script.runInThisContext() as ScriptFunction)(createRequire(filename), moduleUrl, importModule);
+  // The disk's thread starts last, and is about to read the data. The program ends this when the engine is open.
+  if (name === "disk-worker") optimiseLate(true);
 }
 
 /** Imports for a script, which cannot do so itself. */

@@ -26,6 +26,7 @@ import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
 import { inSettings, startError } from "./start-error.ts";
 import { syncTimeMs } from "./disk-pace.ts";
+import { boundYoungGeneration, optimiseLate } from "./v8-tuning.ts";
 
 /**
  * Runs the server from its command line to its end. Rejects only if there is no log yet that could
@@ -124,7 +125,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
       const { reason } = fields;
       log.write(level, inSettings(message), typeof reason === "string" ? { ...fields, reason: inSettings(reason) } : fields);
     },
-  });
+  }).finally(() => optimiseLate(false));
   const renewing = setInterval(() => {
     withOwnCertificates(settings, true).catch((error: unknown) =>
       log.write("error", "no certificate was made", { reason: String(error) }),
@@ -137,6 +138,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   try {
     server = await startServer(engine, settings.serve);
     metrics = await openMetricsListeners(server, settings);
+    boundYoungGeneration();
     rereadAtHangup(engine, log, world);
     greet(world, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_SYNC_MS)

@@ -1,7 +1,7 @@
 /** The rows that each need servers of their own: starts, memory, and Kubernetes' store. */
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { inTurns, type Comparison } from "./comparison.ts";
+import { inTurns, type Comparison, type Rounds } from "./comparison.ts";
 import { getRequest, keyVersionOf, PUT, putRequest, RANGE, VALUE } from "./etcd-messages.ts";
 import { Peer, type Side } from "./etcd-peer.ts";
 import { actAsKubernetes } from "./kubernetes.ts";
@@ -70,11 +70,18 @@ export async function measureFootprint({ sides, directory, quick, wants, report 
     report({ name: "resident MB, 1,000,000 keys of 256 bytes", against: "etcd", most: 1 }, rounds);
   }
   if (wants("kubernetes")) {
-    const rounds = await onNew(count, async (peer) => {
+    const act = async (peer: Peer): Promise<number> => {
       const before = peer.cpuMs();
       await peer.withClient((client) => actAsKubernetes(client, 6_000));
       return peer.cpuMs() - before;
+    };
+    const again: Rounds = {};
+    const rounds = await onNew(count, async (peer) => {
+      const first = await act(peer);
+      (again[peer.side.name] ??= []).push(await act(peer));
+      return first;
     });
     report({ name: "processor ms of a new server for Kubernetes' store, 6,000 objects", against: "etcd", most: 0.8 }, rounds);
+    report({ name: "the same a second time on that server", against: "etcd" }, again);
   }
 }

@@ -20,6 +20,11 @@ export interface Load {
   readonly seconds: number;
   /** Calls per second of all connections together. Without it, h2load sends as many as it can. */
   readonly offeredPerSecond?: number;
+  /**
+   * Leaves out the latencies. For them h2load writes a line to a file for each call, which takes a
+   * third of its time. The server would lose that time on a small machine.
+   */
+  readonly onlyRate?: boolean;
 }
 
 export interface LoadAnswer {
@@ -56,7 +61,8 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
     "-W",
     "28",
   ];
-  args.push("-d", body, "-H", "content-type: application/grpc", "-H", "te: trailers", `--log-file=${log}`);
+  args.push("-d", body, "-H", "content-type: application/grpc", "-H", "te: trailers");
+  if (load.onlyRate !== true) args.push(`--log-file=${log}`);
   if (load.offeredPerSecond !== undefined)
     args.push("--rps", String(Math.max(1, Math.round(load.offeredPerSecond / load.connections))));
   args.push(`http://127.0.0.1:${load.port}${load.method}`);
@@ -68,6 +74,9 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
   });
   const failed = /requests: .* ([0-9]+) failed, ([0-9]+) errored, ([0-9]+) timeout/.exec(output);
   if (failed === null || failed.slice(1).some((count) => count !== "0")) throw new Error(`h2load: ${output}`);
+  const calls = Number(/requests: ([0-9]+) total/.exec(output)?.[1] ?? Number.NaN);
+  const perSecond = calls / load.seconds;
+  if (load.onlyRate === true) return { perSecond, calls, p50Us: Number.NaN, p99Us: Number.NaN, p999Us: Number.NaN };
   const durations: number[] = [];
   let unanswered = 0;
   for (const line of readFileSync(log, "latin1").split("\n")) {
@@ -80,6 +89,5 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
   if (unanswered > load.connections * load.streams) throw new Error(`h2load: ${unanswered} calls were not answered`);
   const sorted = Float64Array.from(durations).sort();
   const at = (share: number): number => sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? Number.NaN;
-  const calls = Number(/requests: ([0-9]+) total/.exec(output)?.[1] ?? Number.NaN);
-  return { perSecond: calls / load.seconds, calls, p50Us: at(0.5), p99Us: at(0.99), p999Us: at(0.999) };
+  return { perSecond, calls, p50Us: at(0.5), p99Us: at(0.99), p999Us: at(0.999) };
 }

@@ -12,6 +12,8 @@ import { runH2load, type Load, type LoadAnswer } from "./h2load.ts";
 
 const KEY = "bench/key";
 const WATCHERS = 1_000;
+/** The windows of etcd's own client grow to this size, and h2load has it too. Small ones would measure the client. */
+const WIDE_WINDOWS = { streamWindowBytes: 1 << 24, connectionWindowBytes: 1 << 24 };
 
 type Calls = Omit<Load, "port" | "seconds">;
 
@@ -42,7 +44,8 @@ async function measureRows(
   const of = members === 1 ? "one member" : "three members";
   const row = async (heading: Heading, measure: (peer: Peer) => Promise<number>, rounds = count): Promise<void> =>
     report({ ...heading, against: "etcd" }, await inTurns(peers, rounds, measure));
-  const rate = (calls: Calls) => async (peer: Peer) => (await load(directory, peer, calls, seconds)).perSecond;
+  const rate = (calls: Calls) => async (peer: Peer) =>
+    (await load(directory, peer, { ...calls, onlyRate: true }, seconds)).perSecond;
   const paced = (peer: Peer): Promise<number> => pacedPutUs(peer, 2 * seconds);
 
   if (members === 1 && wants("paced")) await row({ name: "processor us of a put at 100 per second, on a new server" }, paced);
@@ -109,7 +112,7 @@ function pacedPutUs(peer: Peer, seconds: number): Promise<number> {
  */
 async function watchEvents(peer: Peer, seconds: number): Promise<number> {
   const port = await peer.leaderPort();
-  const clients = Array.from({ length: 10 }, () => new RpcClient({ endpoints: [`127.0.0.1:${port}`] }));
+  const clients = Array.from({ length: 10 }, () => new RpcClient({ endpoints: [`127.0.0.1:${port}`], limits: WIDE_WINDOWS }));
   try {
     let events = 0;
     let created = 0;

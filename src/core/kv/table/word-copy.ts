@@ -1,30 +1,52 @@
 /**
  * Copies bytes into slabs and out of them. V8 copies shared memory byte by byte unless both places
- * are aligned, and keys and values seldom are. These loops move four bytes at a time.
+ * are aligned, and keys and values seldom are. So they are moved as words.
  */
 
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1;
 /** A call of set() costs as much as a loop over this many bytes. */
 const SHORT_BYTES_MAX = 48;
-const alignedWords = new Uint32Array(1_024);
+/** From this length on, two calls of set() through an aligned buffer are faster than a loop over words. */
+const LONG_BYTES_MIN = 1_024;
+const alignedWords = new Uint32Array(4_096);
 const alignedBytes = new Uint8Array(alignedWords.buffer);
 
 /** `words` and `bytes` are views of one slab. The last word may be filled up with any bytes. */
 export function copyIntoSlab(from: Uint8Array, words: Uint32Array, bytes: Uint8Array, word: number): void {
   const { length } = from;
   if (length <= SHORT_BYTES_MAX) for (let i = 0; i < length; i++) bytes[word * 4 + i] = from[i]!;
-  else if (length > alignedBytes.length) bytes.set(from, word * 4);
+  else if (length >= LONG_BYTES_MIN) copyLongIntoSlab(from, words, word);
   else {
     alignedBytes.set(from);
     for (let i = 0, count = (length + 3) >>> 2; i < count; i++) words[word + i] = alignedWords[i]!;
   }
 }
 
+function copyLongIntoSlab(from: Uint8Array, words: Uint32Array, word: number): void {
+  for (let at = 0; at < from.length; at += alignedBytes.length) {
+    const piece = from.subarray(at, at + alignedBytes.length);
+    alignedBytes.set(piece);
+    words.set(alignedWords.subarray(0, (piece.length + 3) >>> 2), word + at / 4);
+  }
+}
+
 /** Copies exactly `length` bytes that begin at a word of a slab. */
 export function copyFromSlab(words: Uint32Array, word: number, length: number, to: DataView, at: number): void {
+  if (length >= LONG_BYTES_MIN && to.buffer instanceof ArrayBuffer) {
+    copyLongFromSlab(words, word, new Uint8Array(to.buffer, to.byteOffset + at, length));
+    return;
+  }
   const count = length >>> 2;
   for (let i = 0; i < count; i++) to.setUint32(at + i * 4, words[word + i]!, IS_LITTLE_ENDIAN);
   if (count * 4 === length) return;
   alignedWords[0] = words[word + count]!;
   for (let i = count * 4; i < length; i++) to.setUint8(at + i, alignedBytes[i & 3]!);
+}
+
+function copyLongFromSlab(words: Uint32Array, word: number, to: Uint8Array): void {
+  for (let at = 0; at < to.length; at += alignedBytes.length) {
+    const length = Math.min(alignedBytes.length, to.length - at);
+    alignedWords.set(words.subarray(word + at / 4, word + ((at + length + 3) >>> 2)));
+    to.set(alignedBytes.subarray(0, length), at);
+  }
 }

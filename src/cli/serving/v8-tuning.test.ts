@@ -1,0 +1,31 @@
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { test } from "node:test";
+
+/** Runs a program that keeps a few objects alive at each collection, as a server does. Returns its young generation in MiB. */
+function youngMiB(start: string): number {
+  const program = `
+    import { cachedDataVersionTag, getHeapSpaceStatistics } from "node:v8";
+    import { boundYoungGeneration, optimiseLate } from ${JSON.stringify(import.meta.resolve("./v8-tuning.js"))};
+    const tag = cachedDataVersionTag();
+    optimiseLate(true);
+    optimiseLate(false);
+    if (cachedDataVersionTag() !== tag) throw new Error("V8 would refuse cached code");
+    // The clock stands still, so that collections never count as costly.
+    performance.now = () => 0;
+    ${start}
+    const alive = [];
+    for (let turn = 0; turn < 4_000; turn++) {
+      for (let i = 0; i < 1_000; i++) alive[(turn * 1_000 + i) % 5_000] = new Array(10).fill(i);
+      await new Promise(setImmediate);
+    }
+    console.log(getHeapSpaceStatistics().find(({ space_name }) => space_name === "new_space").space_size / 2 ** 20);`;
+  const { stdout, stderr } = spawnSync(process.execPath, ["--input-type=module", "-e", program], { encoding: "utf8" });
+  assert.equal(stderr, "", "this V8 knows the settings");
+  return Number(stdout);
+}
+
+test("the young generation stays small, and cached code is good again after an opening", () => {
+  assert.ok(youngMiB("") >= 16);
+  assert.ok(youngMiB("boundYoungGeneration();") < 12);
+});
