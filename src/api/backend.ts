@@ -172,12 +172,13 @@ export class Backend {
   }
 
   /**
-   * Reads one key from the memory of this thread. The result is not older than revision(). "retry"
-   * means that the node must be asked.
+   * Reads one key from the memory of this thread, as of `revision`, which revision() has just
+   * returned. "retry" means that the node must be asked.
    */
-  peek(key: Uint8Array): Omit<UnpackedKv, "key" | "next"> | undefined | "retry" {
+  peek(key: Uint8Array, consistency: Consistency, revision: number): Omit<UnpackedKv, "key" | "next"> | undefined | "retry" {
     const { reads, gate } = this.#internals;
-    const found = reads.peek(key, "eventual");
+    const found = reads.peek(key, consistency);
+    if (found === "retry" || reads.revision() !== revision) return "retry";
     // The memory may be ahead of this thread's copy of the accounts, by which the call was judged.
     return reads.accountsVersion() === gate.accounts.version ? found : "retry";
   }

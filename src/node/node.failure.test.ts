@@ -191,7 +191,7 @@ test("a bug in a turn stops the node, and every call gets an error, even if the 
     await engine.put("a", "1");
     broken = true;
     const calls = [
-      engine.get("a"),
+      engine.getMany(["a"]),
       engine.put("b", "1"),
       engine.range({ all: true }),
       engine.members(),

@@ -97,6 +97,9 @@ import { Quota } from "./stored/quota.ts";
 import { Snapshots } from "./stored/snapshots.ts";
 import { TurnTimer } from "./context/turn-timer.ts";
 
+/** While writes follow each other closely, a member that the quorum does not need lags by this much. */
+const SPARE_DELAY_MS = 4;
+
 /** Serves a frame of another member. `now` is the node's clock in this turn. */
 type FrameHandler = (from: MemberId, bytes: Uint8Array, raft: Raft, now: number) => void;
 
@@ -430,7 +433,7 @@ export class Node {
     const raft = new Raft({
       id: this.#identity.memberId,
       recovered,
-      timing: { electionTimeoutMs, heartbeatMs },
+      timing: { electionTimeoutMs, heartbeatMs, spareDelayMs: Math.min(SPARE_DELAY_MS, heartbeatMs / 2) },
       limits: { entriesInMemoryBytesMax: logMemoryBytesMax, uncommittedBytesMax: logMemoryBytesMax },
       random: () => random.uint32(),
       now,
@@ -528,18 +531,29 @@ export class Node {
     this.#wake();
   }
 
+  /**
+   * Takes calls, and runs a turn now unless one is due anyway. That spares a write that travels alone
+   * a round of the event loop. It must not be called from within a turn.
+   */
+  receiveAtOnce(messages: readonly ToNode[]): void {
+    this.#inbox.addCalls(messages);
+    if (!this.#scheduled) this.#runTurn();
+  }
+
   #wake(): void {
     if (this.#scheduled || this.#phase === "closed") return;
     this.#scheduled = true;
-    this.#environment.clock.defer(() => {
-      this.#scheduled = false;
-      try {
-        this.#turn();
-      } catch (error) {
-        this.#fail(asEngineError(error));
-      }
-    });
+    this.#environment.clock.defer(this.#runTurn);
   }
+
+  readonly #runTurn = (): void => {
+    this.#scheduled = false;
+    try {
+      this.#turn();
+    } catch (error) {
+      this.#fail(asEngineError(error));
+    }
+  };
 
   #turn(): void {
     if (this.#phase === "closed") return;

@@ -28,7 +28,7 @@ const LINK_LIMITS: Partial<TransportLimits> = { bulkBytesMax: 24 << 20 };
  * The end of the log that is handed over when the node opens. Entries before it are read from the
  * disk, piece by piece, if they must be applied again.
  */
-const TAIL_BYTES_MAX = 4 << 20;
+const TAIL_BYTES_MAX = 512 << 10;
 
 export function createEnvironment(
   options: NodeOptions,

@@ -1,6 +1,6 @@
 /**
  * A member's disk as its node sees it: the log, the record store that the log names, and the
- * member's identity. All calls are asynchronous, because the disk thread makes the file calls. It
+ * member's identity. The calls are asynchronous, because the disk thread makes the file calls. It
  * serves the log first. After a failure every call rejects: see `failed`.
  */
 import type { CallTimes } from "../core/time-histogram.ts";
@@ -107,6 +107,12 @@ export interface Recovered {
 
 export interface Storage extends LogStore {
   readonly recovered: Recovered;
+  /**
+   * Writes and syncs entries before it returns, if they are short and the disk is quick and idle
+   * (log/lent-tail.ts). The caller's thread is blocked meanwhile. Returns false if the entries are
+   * not durable. Then the caller must pass the same entries to append() at once.
+   */
+  appendAtOnce?(entries: readonly Entry[]): boolean;
   /**
    * The store that the log names. It is undefined if the log still begins with the empty state of
    * its founding.

@@ -188,6 +188,20 @@ export const RESTARTS: SwarmProfile = {
   leasePromises: { lateMsMax: 3_000, keptLive: false },
 };
 
+/** A single member writes its log in the node's thread, and loses its power or its process. */
+export const ALONE: SwarmProfile = {
+  ...STORES,
+  nodes: 1,
+  segmentBytes: 32 << 10,
+  snapshotLogBytesMin: 64 << 10,
+  faultEveryMs: 600,
+  faults: { crash: 3, kill: 1, close: 1, pause: 1, slowDisk: 1 },
+  workload: { ...CROWDED, clientsPerNode: 4, watchesPerNode: 1 },
+};
+
+/** A single member gains two others while there are faults, and then must ask them before it reads. */
+const GROWING: SwarmProfile = { ...ALONE, nodes: 3, joiners: 2, faults: { isolateLeader: 3, pause: 1, crash: 1, kill: 1 } };
+
 /** A leader was stopped, and does not hear what it has missed. */
 export const STRANDED: SwarmProfile = {
   ...SHORT,
@@ -411,6 +425,8 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   holders: HOLDERS,
   failovers: FAILOVERS,
   restarts: RESTARTS,
+  alone: ALONE,
+  growing: GROWING,
   lateAnswers: LATE_ANSWERS,
   stranded: STRANDED,
   forgetful: FORGETFUL,

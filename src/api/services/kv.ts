@@ -61,20 +61,18 @@ function range(
   const { backend, heads } = context;
   context.admit(call);
   if (isPoint(request)) {
-    if (request.serializable) {
-      const revision = backend.revision();
-      const found = backend.peek(request.key);
-      if (found === undefined) return encodePointResponse(heads, revision, undefined, request);
-      if (found !== "retry") {
-        const { createRevision, modRevision, version, lease, value } = found;
-        const kv: UnpackedKv = { key: request.key, value, createRevision, modRevision, version, lease, next: 0 };
-        // The key may have changed after `revision` was read. Then its own revision is newer.
-        return encodePointResponse(heads, Math.max(revision, modRevision), kv, request);
-      }
+    const consistency = request.serializable ? "eventual" : "linearizable";
+    const revision = backend.revision();
+    const found = backend.peek(request.key, consistency, revision);
+    if (found === undefined) return encodePointResponse(heads, revision, undefined, request);
+    if (found !== "retry") {
+      const { createRevision, modRevision, version, lease, value } = found;
+      const kv: UnpackedKv = { key: request.key, value, createRevision, modRevision, version, lease, next: 0 };
+      return encodePointResponse(heads, revision, kv, request);
     }
     const waiter = new PointWaiter(heads, request);
     try {
-      backend.read(request.key, request.serializable ? "eventual" : "linearizable", waiter);
+      backend.read(request.key, consistency, waiter);
     } catch (error) {
       throw wireError(error);
     }

@@ -10,6 +10,7 @@ import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-re
 import { invalidArgument } from "../../errors.ts";
 import {
   SHARED_ACCOUNTS_VERSION,
+  SHARED_ALONE,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
   SHARED_LEASE_UNTIL,
@@ -41,6 +42,10 @@ export class LocalReads {
    * A node in another process shares none.
    */
   shared: SharedTableReader | undefined;
+  /** Tells whether a watch of this thread is still on its way to the node. A later linearizable read must not overtake it. */
+  isWatchUnderWay: () => boolean = () => false;
+  /** Resolves in the next turn of the event loop. */
+  #nextTick: Promise<void> | undefined;
 
   constructor(context: SenderContext, shared: SharedTableReader | undefined) {
     this.#context = context;
@@ -68,13 +73,15 @@ export class LocalReads {
     signal: AbortSignal | undefined,
   ): Promise<KeyValue | undefined> {
     // Only the node can tell how old its state may be.
-    if (consistency !== "linearizable" && stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
+    const isCancellable = consistency === "linearizable" && signal !== undefined;
+    if (!isCancellable && stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
       const written = writeKey(key);
       const sharedKey = written > 0 ? writtenKey : toKey(key);
       const hit = this.shared!.get(sharedKey, written > 0 ? written : sharedKey.byteLength);
-      if (hit === undefined) return Promise.resolve(undefined);
-      if (hit !== "retry")
-        return Promise.resolve(createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit));
+      if (hit !== "retry") {
+        const kv = hit && createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit);
+        return consistency === "linearizable" ? this.#later(kv) : Promise.resolve(kv);
+      }
     }
     const bytes = toKey(key);
     const { calls } = this.#context;
@@ -83,6 +90,20 @@ export class LocalReads {
     return this.#context.abortable(signal, false, (resolve, reject) => {
       calls.read(bytes, freshness, { take: (kv) => resolve(kv && createKeyValue(kv)), reject });
     });
+  }
+
+  /**
+   * Resolves after a turn of the event loop. A loop that waits for a key by linearizable reads must
+   * let timers and sockets run, however many members the cluster has.
+   */
+  #later(kv: KeyValue | undefined): Promise<KeyValue | undefined> {
+    this.#nextTick ??= new Promise((resolve) =>
+      this.#context.clock.defer(() => {
+        this.#nextTick = undefined;
+        resolve();
+      }),
+    );
+    return this.#nextTick.then(() => kv);
   }
 
   /** Returns the newest revision that the node has applied, as far as this thread knows. */
@@ -124,19 +145,24 @@ export class LocalReads {
    * The difference between the clocks is read before the lease, because the node writes it after
    * the lease. So if this thread sees the difference from after a suspension, it also sees the
    * lease from after it.
+   *
+   * A member that is alone needs neither a lease nor a round of heartbeats, because nobody else can
+   * have committed anything.
    */
   #mayReadShared(consistency: Consistency, minRevision: number): boolean {
     const shared = this.shared;
     const { clock, ended } = this.#context;
     if (ended || shared === undefined) return false;
-    if (consistency === "lease") {
+    if (consistency === "linearizable") {
+      if (shared.shared(SHARED_ALONE) !== 1 || this.isWatchUnderWay()) return false;
+    } else if (consistency === "lease") {
       const now = clock.now();
       // While the machine is suspended, the monotonic clock stands still, but leases elsewhere
       // end. The conditions are written so that NaN does not pass.
-      if (!(Math.abs(clock.wallNow() - now - shared.shared(SHARED_WALL_OFFSET)) <= SUSPENSION_MS)) return false;
-      if (!(now < shared.shared(SHARED_LEASE_UNTIL))) return false;
-      if (!(shared.shared(SHARED_APPLIED_INDEX) >= shared.shared(SHARED_COMMIT_INDEX))) return false;
+      const isAwake = Math.abs(clock.wallNow() - now - shared.shared(SHARED_WALL_OFFSET)) <= SUSPENSION_MS;
+      if (!(isAwake && now < shared.shared(SHARED_LEASE_UNTIL)) && shared.shared(SHARED_ALONE) !== 1) return false;
     }
+    if (consistency !== "eventual" && !(shared.shared(SHARED_APPLIED_INDEX) >= shared.shared(SHARED_COMMIT_INDEX))) return false;
     return shared.shared(SHARED_OPEN) === 1 && (minRevision === 0 || shared.published() >= minRevision);
   }
 

@@ -130,6 +130,7 @@ export class LocalEngine extends NodeClient implements Engine {
       revision: () => port.revision?.() ?? this.#reads.revision(),
       warn: (message, fields) => status.log("warn", message, fields),
     });
+    this.#reads.isWatchUnderWay = () => this.#watches.isRegistering;
     this.#heldLeases = new HeldLeases(context);
     this.#leases = new LocalLeases(context, random, this.#heldLeases);
     this.auth = new AuthCalls(context);

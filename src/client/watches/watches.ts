@@ -62,6 +62,8 @@ export class LocalWatches {
   readonly #revision: () => number;
   readonly #warn: (message: string, fields: Readonly<Record<string, number>>) => void;
   readonly #feeds = new Map<number, WatchFeed>();
+  /** The ids of the feeds that the node has not registered yet. */
+  readonly #unregistered = new Set<number>();
   /** The feeds that further watches can join, by what they want. */
   readonly #shared = new Map<string, WatchFeed>();
   readonly #bound: BoundWarning;
@@ -177,6 +179,7 @@ export class LocalWatches {
     const creditBytes = Math.min(settings.watchCreditBytes, Math.max(FEED_CREDIT_BYTES_MIN, share));
     const feed = new WatchFeed(this, { id, order, creditBytes }, entries);
     this.#feeds.set(id, feed);
+    this.#unregistered.add(id);
     calls.tell({ kind: "watch", call: id, ...order, creditBytes: creditBytes - feed.owedBytes });
     if (order.fromRevision !== undefined) feed.requestProgress(this.revision());
     return feed;
@@ -184,6 +187,7 @@ export class LocalWatches {
 
   /** The feed gets nothing more from the node, and nobody joins it. */
   forget(feed: WatchFeed): void {
+    this.#unregistered.delete(feed.id);
     if (this.#feeds.delete(feed.id)) this.#context.calls.tell({ kind: "cancel", call: feed.id });
     if (feed.key !== undefined) this.#shared.delete(feed.key);
     feed.key = undefined;
@@ -193,7 +197,13 @@ export class LocalWatches {
     this.#context.calls.tell({ kind: "watchProgress", watch: feed.id });
   }
 
+  /** Tells whether the node may not know all watches of this thread yet. */
+  get isRegistering(): boolean {
+    return this.#unregistered.size > 0;
+  }
+
   onRegistered(id: number, revision: number): void {
+    this.#unregistered.delete(id);
     this.#feeds.get(id)?.onRegistered(revision);
   }
 

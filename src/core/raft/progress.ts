@@ -51,6 +51,12 @@ export class Progress {
    * The member waits to hear that this index is committed, because one of its own callers does.
    */
   commitAwaited = 0;
+  /** The time at which the member was last sent entries. */
+  entriesSentAt: number = Number.NEGATIVE_INFINITY;
+  /** The time at which the member gets the entries that were held back for it, or Infinity. */
+  entriesDue: number = Number.POSITIVE_INFINITY;
+  /** Until this time no entries are held back, because the member has callers of its own. */
+  hurriedUntil: number = Number.NEGATIVE_INFINITY;
   /** The time at which matchIndex last grew or replication began. */
   advancedAt: number;
   /** The nextIndex of the entries that were asked from the disk, or 0 if none were. */

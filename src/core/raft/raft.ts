@@ -51,7 +51,7 @@ import {
   onUnreachable,
   wasHeardLately,
   retryReplication,
-  commitDeadline,
+  sendDeadline,
 } from "./replication.ts";
 import { appendOwn, becomeFollower } from "./roles.ts";
 import { hastenElectionTimer, resetElectionTimer } from "./election-timer.ts";
@@ -175,6 +175,15 @@ export class Raft {
     return this.#state.ready;
   }
 
+  /**
+   * Tells whether this member is a ready leader, and no other member exists. Then nobody else can
+   * become leader, however long this member is silent.
+   */
+  get isAlone(): boolean {
+    const { ready, progress, configuration, id } = this.#state;
+    return ready && progress.size === 0 && isSoleVoter(configuration, id);
+  }
+
   /** The bytes of the entries that are not yet both committed and on this member's own disk. */
   get unsettledBytes(): number {
     return this.#state.log.unsettledBytes;
@@ -210,7 +219,7 @@ export class Raft {
         state.retryDue = state.now + state.timing.heartbeatMs;
         retryReplication(state);
       }
-      if (state.now >= commitDeadline(state)) state.flushNeeded = true;
+      if (state.now >= sendDeadline(state)) state.flushNeeded = true;
     } else if (state.now >= state.election.deadline) {
       onElectionTimeout(state);
     }
@@ -223,7 +232,7 @@ export class Raft {
     const reads = readDeadline(state);
     if (state.role !== "leader") return Math.min(reads, state.election.deadline);
     const transfer = state.transfer?.deadline ?? Number.POSITIVE_INFINITY;
-    return Math.min(reads, transfer, state.heartbeatDue, state.retryDue, commitDeadline(state), checkQuorumAt(state));
+    return Math.min(reads, transfer, state.heartbeatDue, state.retryDue, sendDeadline(state), checkQuorumAt(state));
   }
 
   /**
@@ -341,8 +350,10 @@ export class Raft {
    */
   awaitCommit(peer: MemberId, index: number): void {
     const progress = this.#state.progress.get(peer);
-    if (progress !== undefined) progress.commitAwaited = Math.max(progress.commitAwaited, index);
-    if (progress !== undefined && index <= this.#state.commitIndex) this.#state.flushNeeded = true;
+    if (progress === undefined) return;
+    progress.commitAwaited = Math.max(progress.commitAwaited, index);
+    this.#state.hurry(progress);
+    if (index <= this.#state.commitIndex) this.#state.flushNeeded = true;
   }
 
   /**

@@ -83,6 +83,8 @@ export function onReadIndex(state: RaftState, message: ReadIndex): void {
   const { reads } = state;
   if (state.role !== "leader" || reads.count >= PENDING_READS_MAX || !Number.isSafeInteger(message.requestId)) return;
   reads.count++;
+  const progress = state.progress.get(message.from);
+  if (progress !== undefined) state.hurry(progress);
   waitingBatch(state).remote.push({ from: message.from, requestId: message.requestId });
   state.flushNeeded = true;
 }

@@ -12,6 +12,7 @@ import type { Progress } from "./progress.ts";
 import { confirmRounds } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 import { continueTransfer } from "./transfer.ts";
+import { isJoint } from "./membership.ts";
 
 const NO_ENTRIES: readonly Entry[] = [];
 /** A member that has not answered for so long is probably not running. */
@@ -88,10 +89,10 @@ export function onSnapshotSent(state: RaftState, to: MemberId, lastIncludedIndex
   state.flushNeeded = true;
 }
 
-/** Returns the latest time at which a follower has to be told what is committed. */
-export function commitDeadline(state: RaftState): number {
+/** Returns the latest time at which a follower has to get entries, or hear what is committed. */
+export function sendDeadline(state: RaftState): number {
   let due = Number.POSITIVE_INFINITY;
-  for (const progress of state.progress.values()) due = Math.min(due, progress.commitDue);
+  for (const progress of state.progress.values()) due = Math.min(due, progress.commitDue, progress.entriesDue);
   return due;
 }
 
@@ -171,7 +172,14 @@ function isInLog(state: RaftState, index: number): boolean {
  */
 function sendTo(state: RaftState, progress: Progress): void {
   const { log, limits } = state;
+  progress.entriesDue = Number.POSITIVE_INFINITY;
   if (progress.state === "snapshot") return;
+  if (isSpare(state, progress)) {
+    // That append also tells what is committed.
+    progress.entriesDue = progress.entriesSentAt + state.timing.spareDelayMs;
+    progress.commitDue = Number.POSITIVE_INFINITY;
+    return;
+  }
   const isSilent = progress.state === "probe" && progress.heardAt + SILENT_MS <= state.now;
   // The bounds on messages in flight bound this loop too.
   while (!isSilent && !progress.paused && progress.logReadFrom === 0 && !progress.inflight.full) {
@@ -201,8 +209,36 @@ function sendTo(state: RaftState, progress: Progress): void {
   }
 }
 
+/**
+ * Tells whether new entries may wait until more have come for this member. A commit needs only the
+ * quickest members. For the others, one append and one sync can serve several rounds. With three
+ * members and a write each millisecond, that saves a quarter of all work.
+ *
+ * The first write after a pause goes to all members at once. If a quick member fails, a write waits
+ * for spareDelayMs at most. The member that acknowledges it is ahead from then on, and takes its place.
+ */
+function isSpare(state: RaftState, progress: Progress): boolean {
+  const { now, log, configuration } = state;
+  if (now >= progress.entriesSentAt + state.timing.spareDelayMs || now < progress.hurriedUntil) return false;
+  if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
+  // The quorum counts on the leader's own disk, so that must keep up.
+  if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
+  if (!configuration.incoming.includes(progress.id)) return true;
+  let ahead = configuration.incoming.includes(state.id) ? 1 : 0;
+  for (const other of state.progress.values())
+    if (other.state === "replicate" && isAhead(other, progress) && configuration.incoming.includes(other.id)) ahead++;
+  return ahead > configuration.incoming.length / 2;
+}
+
+/** Tells whether a member has acknowledged more than another one, or the same sooner. No two are equal. */
+function isAhead(one: Progress, other: Progress): boolean {
+  if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex;
+  return one.advancedAt === other.advancedAt ? one.id < other.id : one.advancedAt < other.advancedAt;
+}
+
 function sendEntries(state: RaftState, progress: Progress, entries: readonly Entry[]): void {
   sendAppend(state, progress, entries);
+  progress.entriesSentAt = state.now;
   if (progress.state === "probe") {
     progress.paused = true;
     return;

@@ -226,6 +226,12 @@ export class RaftState {
     this.flushNeeded = true;
   }
 
+  /** Notes that a caller of this member waits for the log. For a while, no entries are held back for it. */
+  hurry(progress: Progress): void {
+    progress.hurriedUntil = this.now + this.timing.heartbeatMs;
+    if (progress.entriesDue < Number.POSITIVE_INFINITY) this.flushNeeded = true;
+  }
+
   settle(): void {
     const settled = Math.min(this.commitIndex, this.log.persistedIndex);
     this.log.settle(settled);

@@ -1,53 +1,7 @@
-/**
- * This is the engine's own disk worker, on a disk that has faults on request. The file
- * DIRECTORY.fault says which one, as a word and a number:
- *
- *   stall MS     the next sync takes this much longer, and removes the file
- *   slow MS      each sync takes this much longer
- *   full 0       no file can grow
- *   failing 0    each sync fails
- *
- * Only this thread is concerned, because each thread has its own `node:fs`.
- */
-import fs from "node:fs";
-import { syncBuiltinESMExports } from "node:module";
+/** This is the engine's own disk worker, on a disk that has faults on request. */
 import { workerData } from "node:worker_threads";
+import { addDiskFaults } from "./disk-faults.ts";
 
-const order = `${(workerData as { readonly directory: string }).directory}.fault`;
-const pause = new Int32Array(new SharedArrayBuffer(4));
-const { existsSync, fdatasyncSync, fstatSync, ftruncateSync, readFileSync, rmSync, writeSync } = fs;
-
-function fault(): readonly [kind: string, ms: number] {
-  if (!existsSync(order)) return ["", 0];
-  try {
-    const [kind = "", ms = "0"] = readFileSync(order, "utf8").split(" ");
-    return [kind, Number(ms)];
-  } catch {
-    return ["", 0]; // The fault has just ended.
-  }
-}
-
-const failure = (code: string): Error => Object.assign(new Error(`${code}: the test has ordered this`), { code });
-
-function refuseGrowth(file: number, bytes: number): void {
-  if (fault()[0] === "full" && bytes > fstatSync(file).size) throw failure("ENOSPC");
-}
-
-fs.fdatasyncSync = (file) => {
-  const [kind, ms] = fault();
-  if (kind === "stall") rmSync(order, { force: true });
-  if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, ms);
-  if (kind === "failing") throw failure("EIO");
-  fdatasyncSync(file);
-};
-fs.ftruncateSync = (file, bytes) => {
-  refuseGrowth(file, bytes ?? 0);
-  ftruncateSync(file, bytes);
-};
-fs.writeSync = ((file: number, bytes: Uint8Array, offset: number, length: number, position: number) => {
-  refuseGrowth(file, position + length);
-  return writeSync(file, bytes, offset, length, position);
-}) as typeof writeSync;
-syncBuiltinESMExports();
+addDiskFaults((workerData as { readonly directory: string }).directory);
 
 await import("d-engine/disk-worker");

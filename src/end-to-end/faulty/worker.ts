@@ -9,6 +9,7 @@ import net, { type NetConnectOpts } from "node:net";
 import { getEnvironmentData, workerData } from "node:worker_threads";
 import type { NodeOptions } from "../../node/context/node-options.ts";
 import type { WorkerStart } from "../../node/threads/worker.ts";
+import { addDiskFaults } from "./disk-faults.ts";
 
 export interface FaultySetup {
   /** For each port at which a member listens, the port of the proxy that leads there. */
@@ -20,6 +21,9 @@ export interface FaultySetup {
 const { routes = {}, logBytes = 0 } = (getEnvironmentData("faulty") ?? {}) as FaultySetup;
 const shortLog: Partial<NodeOptions> = { snapshotLogBytesMin: logBytes, logSegmentBytes: logBytes / 2 };
 if (logBytes > 0) Object.assign((workerData as WorkerStart).options, shortLog);
+
+const { directory } = (workerData as WorkerStart).options;
+if (directory !== undefined) addDiskFaults(directory);
 
 const { connect } = net;
 net.connect = ((options: NetConnectOpts, onReady?: () => void) =>

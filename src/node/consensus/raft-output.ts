@@ -94,7 +94,7 @@ export class RaftOutput implements TurnPart {
       for (const message of ready.messages) this.#send(message);
       // Waking the disk's thread takes long, so the other members get their messages first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
-      this.#persist(ready, now);
+      if (!this.#persistAtOnce(ready, raft)) this.#persist(ready, now);
       for (const readState of ready.readStates) this.#reads.onReadState(readState, now);
       for (const { to, from, through, bytesMax } of ready.logReads) {
         storage.read({ from, through, bytesMax }).then(
@@ -104,6 +104,19 @@ export class RaftOutput implements TurnPart {
       }
       for (const { to } of ready.snapshotSends) this.#snapshots.send(to, raft, now);
     }
+  }
+
+  /**
+   * Lets a member that is alone write in this thread, so that the same turn commits the entries and
+   * answers their callers. With other members it must not: a sync that stalls would stop its heartbeats.
+   */
+  #persistAtOnce({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
+    if (!raft.isAlone || vote !== undefined || messagesAfterPersist.length > 0) return false;
+    if (this.#persisting > 0 || this.#persisted.length > 0 || this.#context.storage.appendAtOnce?.(entries) !== true)
+      return false;
+    const { index, term } = entries.at(-1)!;
+    raft.onPersisted({ index, term });
+    return true;
   }
 
   #persist(ready: Ready, now: number): void {

@@ -504,6 +504,8 @@ export const SHARED_WALL_OFFSET = 3;
 export const SHARED_OPEN = 4;
 /** The version of the node's accounts. It rises before any later revision can be read. */
 export const SHARED_ACCOUNTS_VERSION = 5;
+/** 1 while the node leads a cluster that has no other member. It becomes 0 before another one hears anything. */
+export const SHARED_ALONE = 6;
 
 /** The caller's end of a boundary. Messages arrive in order, several at a time. */
 export interface NodePort {

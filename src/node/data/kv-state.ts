@@ -16,6 +16,7 @@ import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import {
+  SHARED_ALONE,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
   SHARED_LEASE_UNTIL,
@@ -309,6 +310,7 @@ export class KvState implements ReplicatedState {
     // commit index, and a lease read here must not fall behind it.
     table.setShared(SHARED_COMMIT_INDEX, raft.commitIndex);
     if (raft.leaseUntil() === 0) table.setShared(SHARED_LEASE_UNTIL, 0);
+    if (!raft.isAlone) table.setShared(SHARED_ALONE, 0);
   }
 
   onApplied(): void {
@@ -334,6 +336,7 @@ export class KvState implements ReplicatedState {
     // unnoticed, as in Raft's own check.
     if (!(Math.abs(offset - this.#wallOffset) <= SUSPENSION_MS)) this.#wallOffset = offset;
     table.setShared(SHARED_WALL_OFFSET, this.#wallOffset);
+    table.setShared(SHARED_ALONE, raft.isAlone ? 1 : 0);
     table.setShared(SHARED_OPEN, 1);
   }
   /**

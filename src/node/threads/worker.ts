@@ -54,7 +54,7 @@ if (port !== null) {
       answers = new Mailbox(mailboxes.answers);
       const writes = new Mailbox(mailboxes.writes);
       port.on("message", (message: readonly ToNode[] | AttachOrder | typeof MAILBOX_FILLED) => {
-        if (message === MAILBOX_FILLED) opened.receive(writes.takeWrite());
+        if (message === MAILBOX_FILLED) opened.receiveAtOnce(writes.takeWrite());
         else if ("attach" in message) attach(attachments, message.attach);
         else opened.receive(message);
       });

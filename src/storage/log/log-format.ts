@@ -61,16 +61,18 @@ export interface GroupHeader {
   readonly recordBytes: number;
 }
 
-const salt = new Uint8Array(16);
-const saltView = new DataView(salt.buffer);
-const headerCopy = new Uint8Array(GROUP_HEADER_BYTES);
+/** The checksum begins with the place, in 16 bytes, and the header without its CRC. */
+const SALT_BYTES = 16;
+const salted = new Uint8Array(SALT_BYTES + GROUP_HEADER_BYTES);
+const saltedView = new DataView(salted.buffer);
 
-function checksumBegin(place: GroupPlace, header: Uint8Array): number {
-  saltView.setFloat64(0, place.segment, true);
-  saltView.setFloat64(8, place.offset, true);
-  headerCopy.set(header);
-  headerCopy.fill(0, 12, 16);
-  return crc32(headerCopy, crc32(salt));
+/** `group` begins with the header. */
+function checksumBegin(place: GroupPlace, group: Uint8Array): number {
+  saltedView.setFloat64(0, place.segment, true);
+  saltedView.setFloat64(8, place.offset, true);
+  for (let at = 0; at < GROUP_HEADER_BYTES; at++) salted[SALT_BYTES + at] = group[at]!;
+  saltedView.setUint32(SALT_BYTES + 12, 0, true);
+  return crc32(salted);
 }
 
 /**
@@ -94,7 +96,7 @@ export function sealGroup(
   view.setFloat64(16, group.number, true);
   view.setUint32(24, group.place.nonce, true);
   view.setUint32(28, 0, true);
-  let checksum = checksumBegin(group.place, first.subarray(0, GROUP_HEADER_BYTES));
+  let checksum = checksumBegin(group.place, first);
   checksum = crc32(first.subarray(GROUP_HEADER_BYTES), checksum);
   for (let at = 1; at < parts.length; at++) checksum = crc32(parts[at]!, checksum);
   view.setUint32(12, checksum, true);
@@ -120,8 +122,7 @@ export function readGroupHeader(bytes: Uint8Array): GroupHeader | undefined {
 /** Returns true if `group`, with its header, is what was written at `place`. */
 export function verifyGroup(place: GroupPlace, group: Uint8Array): boolean {
   const stored = new DataView(group.buffer, group.byteOffset, GROUP_HEADER_BYTES).getUint32(12, true);
-  const header = group.subarray(0, GROUP_HEADER_BYTES);
-  return crc32(group.subarray(GROUP_HEADER_BYTES), checksumBegin(place, header)) === stored;
+  return crc32(group.subarray(GROUP_HEADER_BYTES), checksumBegin(place, group)) === stored;
 }
 
 export function roundUpToSector(bytes: number): number {

@@ -18,7 +18,7 @@
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { assertInvariant } from "../../errors.ts";
-import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileHandle } from "../../host/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
 import {
@@ -27,13 +27,16 @@ import {
   RECORD_ENTRY,
   LOG_RECORD_HEADER_BYTES,
   jsonGroup,
+  readGroupHeader,
   roundUpToSector,
   sealGroup,
+  verifyGroup,
   wholeSectors,
 } from "./log-format.ts";
 import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
 import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
-import { cutTail, noteFirstIndex, type Segment } from "./segment.ts";
+import type { LogTail, TailReport } from "./lent-tail.ts";
+import { checkThere, cutTail, noteFirstIndex, type Segment } from "./segment.ts";
 import { corrupt, isNoSpace } from "../storage-failure.ts";
 
 /** The most bytes that one slice of background work writes. */
@@ -69,7 +72,7 @@ export class SegmentLog {
   readonly #index: GroupIndex;
   readonly #segments: Segment[];
   readonly #groups: GroupReader;
-  /** The buffer in which read() collects entries. */
+  /** The buffer in which read() collects entries, and into which lent groups are read. */
   #slice = new Uint8Array(0);
   #groupNumber: number;
   /** The file of the last segment is written up to this offset, with groups or zeros. */
@@ -199,6 +202,43 @@ export class SegmentLog {
   }
 
   /**
+   * Takes over the groups that the node's thread has written (lent-tail.ts), and returns the space
+   * in which it may go on. A full disk lends none.
+   */
+  lendTail({ bytes, failure }: TailReport): LogTail | undefined {
+    if (bytes > 0) this.#adopt(bytes);
+    if (failure !== undefined) this.#leaveSegment(new FileError(failure));
+    if (this.#full) return undefined;
+    const { path, number: segment, nonce, usedBytes: offset } = this.#current;
+    const end = Math.min(this.#zeroedTo, this.#options.segmentBytes);
+    return { path, segment, nonce, offset, end, groupNumber: this.#groupNumber };
+  }
+
+  #adopt(bytes: number): void {
+    const current = this.#current;
+    const groups = this.#sliceOf(bytes);
+    current.file!.read(groups, current.usedBytes);
+    for (let at = 0; at < bytes;) {
+      const offset = current.usedBytes;
+      const header = readGroupHeader(groups.subarray(at));
+      const group = groups.subarray(at, at + GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
+      const place = { segment: current.number, nonce: current.nonce, offset };
+      if (header?.number !== this.#groupNumber + 1 || !verifyGroup(place, group))
+        throw corrupt({ path: current.path, offset, expected: "the group written here", found: "other bytes" });
+      this.#groupNumber++;
+      this.#fold(group, GROUP_HEADER_BYTES, current, offset);
+      at += roundUpToSector(group.byteLength);
+      current.usedBytes += roundUpToSector(group.byteLength);
+    }
+  }
+
+  /** Returns memory that is valid until the next call. */
+  #sliceOf(bytes: number): Uint8Array {
+    if (this.#slice.byteLength < bytes) this.#slice = new Uint8Array(Math.max(bytes, FILL_SLICE_BYTES));
+    return this.#slice.subarray(0, bytes);
+  }
+
+  /**
    * Names the state from which recovery starts. The log must have the last index of this state,
    * with the same term.
    */
@@ -247,8 +287,7 @@ export class SegmentLog {
    */
   read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Uint8Array {
     const limit = Math.min(range.bytesMax, FILL_SLICE_BYTES);
-    if (this.#slice.byteLength === 0) this.#slice = new Uint8Array(FILL_SLICE_BYTES);
-    const slice = this.#slice;
+    const slice = this.#sliceOf(FILL_SLICE_BYTES);
     let bytes = 0;
     let next = range.from;
     for (let item = this.#index.find(range.from); item >= 0 && item < this.#index.count; item++) {
@@ -427,13 +466,18 @@ export class SegmentLog {
     try {
       this.#writeInto(this.#current, parts, bytes);
     } catch (error) {
-      if (!isNoSpace(error) || this.#spareBytes === 0) throw error;
-      // The incomplete group stays in the old segment. Recovery ignores it, because the next head
-      // has its number.
-      this.#full = true;
-      this.#roll(this.#nextHead());
+      this.#leaveSegment(error);
       this.#writeInto(this.#current, parts, bytes);
     }
+  }
+
+  /** Goes on in the spare after a group has found no space. Any other error is thrown. */
+  #leaveSegment(error: unknown): void {
+    if (!isNoSpace(error) || this.#spareBytes === 0) throw error;
+    // The incomplete group stays in the old segment. Recovery ignores it, because the next head
+    // has its number.
+    this.#full = true;
+    this.#roll(this.#nextHead());
   }
 
   #writeInto(current: Segment, parts: readonly Uint8Array[], bytes: number): void {
@@ -552,18 +596,6 @@ function lastRun(group: Uint8Array, range: { readonly from: number; readonly thr
     at = end;
   }
   return found;
-}
-
-/**
- * Throws if the file is no longer in its directory, for example because somebody has removed the
- * whole directory. Nothing that is written to such a file can be read again.
- *
- * Only the name is looked up, not the state of the file. Since Linux 6.13, a program that reads the
- * times of a file makes the next write store them exactly. The sync then waits for the journal, and
- * a durable write of one client takes a fifth longer.
- */
-function checkThere(fileSystem: FileSystem, path: string): void {
-  if (!fileSystem.exists(path)) throw new FileError({ operation: "write", path, errno: "ENOENT" });
 }
 
 /**

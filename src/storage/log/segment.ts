@@ -4,7 +4,7 @@
  * not that the power was lost.
  */
 import { decodeJson } from "../../host/text.ts";
-import type { FileHandle, FileSystem } from "../../host/file-system.ts";
+import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import {
   GROUP_HEADER_BYTES,
   LOG_FORMAT_VERSION,
@@ -183,6 +183,9 @@ export class SegmentReader {
    */
   hasGroupAfter(offset: number, number: number): boolean {
     for (let at = offset; at + GROUP_HEADER_BYTES <= this.fileBytes; at += SECTOR_BYTES) {
+      const inWindow = this.#memory.owner === this ? this.#window[at - this.#windowFrom] : undefined;
+      // Most of these sectors hold zeros, and no header begins with a zero.
+      if (inWindow === 0) continue;
       const header = readGroupHeader(this.view(at, GROUP_HEADER_BYTES));
       if (header === undefined || header.nonce !== this.nonce || header.number <= number) continue;
       if (this.group(at) !== undefined) return true;
@@ -208,4 +211,16 @@ export function noteFirstIndex(segments: readonly Segment[], first: number): voi
     const segment = segments[at]!;
     if (segment.head.lastIndex >= first) segment.mayBeFirst = false;
   }
+}
+
+/**
+ * Throws if the file is no longer in its directory, for example because somebody has removed the
+ * whole directory. Nothing that is written to such a file can be read again.
+ *
+ * Only the name is looked up, not the state of the file. Since Linux 6.13, a program that reads the
+ * times of a file makes the next write store them exactly. The sync then waits for the journal, and
+ * a durable write of one client takes a fifth longer.
+ */
+export function checkThere(fileSystem: FileSystem, path: string): void {
+  if (!fileSystem.exists(path)) throw new FileError({ operation: "write", path, errno: "ENOENT" });
 }

@@ -13,6 +13,7 @@ import { DiskQueue } from "../thread/disk-queue.ts";
 import { openStorage } from "../thread/disk-client.ts";
 import { ImageWriter, readPages } from "../image.ts";
 import type { LogStore, Storage } from "../storage.ts";
+import type { TailHost } from "../log/lent-tail.ts";
 
 export const DIRECTORY = "/data";
 export const SEGMENT_BYTES = 8192;
@@ -115,6 +116,7 @@ export async function openSim(
     readonly background?: boolean;
     readonly tailBytesMax?: number;
     readonly gatheredBytesMax?: number;
+    readonly tailHost?: TailHost;
   } = {},
 ): Promise<OpenedSim> {
   const server = createDiskServer({
@@ -126,8 +128,8 @@ export async function openSim(
   const crash = port.whenCrashed.then((): never => {
     throw new SimulatedCrash();
   });
-  const { tailBytesMax = 64 * 1024 * 1024, gatheredBytesMax = 1024 * 1024 } = options;
-  const storage = await Promise.race([openStorage({ port, tailBytesMax, gatheredBytesMax }), crash]);
+  const { tailBytesMax = 64 * 1024 * 1024, gatheredBytesMax = 1024 * 1024, tailHost } = options;
+  const storage = await Promise.race([openStorage({ port, tailBytesMax, gatheredBytesMax, tailHost }), crash]);
   return { storage, port };
 }
 

@@ -1,7 +1,7 @@
 /**
  * The Storage of a node. It sends requests through a DiskPort and matches the answers to them. It
- * gathers appends, and remembers what the log holds. It makes no file calls, and has no clock or
- * thread of its own, so that the simulator can run it unchanged.
+ * gathers appends, and remembers what the log holds. It has no file system, clock or thread of
+ * its own, so that the simulator can run it unchanged.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
@@ -20,6 +20,7 @@ import { isSnapshotMeta } from "../log/log-state.ts";
 import { corrupt } from "../storage-failure.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
+import { LentTail, type LogTail, type TailHost, type TailReport } from "../log/lent-tail.ts";
 
 export interface OpenStorageOptions {
   readonly port: DiskPort;
@@ -38,6 +39,8 @@ export interface OpenStorageOptions {
    * append() rejects with OVERLOADED. Default 256 MiB.
    */
   readonly gatheredBytesMax?: number;
+  /** Without it, appendAtOnce() never writes. */
+  readonly tailHost?: TailHost | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }
 
@@ -77,6 +80,12 @@ class PortStorage implements Storage {
   readonly #gatherer = new AppendGatherer();
   readonly #pending = new Map<number, Pending>();
   readonly #appends = new Map<number, Gathered>();
+  readonly #tail: LentTail | undefined;
+  /** appendAtOnce() had no space. The append that follows it asks for some. */
+  #wantsTail = false;
+  /** The syncs that this thread has made. The gauges of the disk do not count them. */
+  readonly #ownSyncs = { count: 0, ms: 0 };
+  syncMs = 0;
   #settleFailed!: (error: EngineError) => void;
   #nextId = 1;
   #ended: EngineError | undefined;
@@ -109,6 +118,7 @@ class PortStorage implements Storage {
     this.#onProgress = options.onProgress;
     this.#appendsInFlightMax = options.appendsInFlightMax ?? 2;
     this.#gatheredBytesMax = options.gatheredBytesMax ?? GATHERED_BYTES_MAX;
+    this.#tail = options.tailHost && new LentTail(options.tailHost, (report, onAnswer) => this.#report(report, onAnswer));
     this.failed = new Promise((resolve) => (this.#settleFailed = resolve));
     this.#port.onReply((reply) => this.#onReply(reply));
   }
@@ -170,15 +180,11 @@ class PortStorage implements Storage {
   }
 
   get logBytes(): number {
-    return this.#gauges.logBytes;
+    return this.#gauges.logBytes + (this.#tail?.unknownBytes ?? 0);
   }
 
   get diskBytes(): number {
     return this.#gauges.diskBytes;
-  }
-
-  get syncMs(): number {
-    return this.#gauges.syncMs;
   }
 
   get full(): boolean {
@@ -201,10 +207,55 @@ class PortStorage implements Storage {
     await this.#request({ kind: "giveRoom" });
   }
 
-  append(write: LogWrite): Promise<void> {
-    if (this.#ended !== undefined) return Promise.reject(this.#ended);
+  appendAtOnce(entries: readonly Entry[]): boolean {
+    const tail = this.#tail;
+    const write = { vote: undefined, entries };
+    if (tail === undefined || this.#ended !== undefined || this.#gauges.full || entries.length === 0) return false;
+    const bytes = recordBytes(write);
+    if (!tail.suits(bytes) || this.#check(write) !== undefined) return false;
+    if (!tail.write(entries, bytes)) {
+      this.#wantsTail = true;
+      return false;
+    }
+    this.#note(write);
+    this.syncMs = tail.lastMs;
+    this.#ownSyncs.count++;
+    this.#ownSyncs.ms += tail.lastMs;
+    this.times.sync.add(tail.lastMs);
+    return true;
+  }
+
+  #report(report: TailReport, onAnswer: (tail: LogTail | undefined) => void): void {
+    if (this.#ended !== undefined) return;
+    const id = this.#nextId++;
+    // The request fails only together with the storage, and `failed` reports that.
+    this.#pending.set(id, { resolve: (tail) => onAnswer(tail as LogTail | undefined), reject: () => {} });
+    this.#port.post({ id, kind: "tail", bytes: report.bytes, failure: report.failure });
+  }
+
+  /** Sends any request but a report on the tail. */
+  #post(request: DiskRequest): void {
+    this.#tail?.end();
+    this.#port.post(request);
+  }
+
+  #check(write: LogWrite): EngineError | undefined {
     const log = this.#base === undefined ? undefined : { base: this.#base, lastIndex: this.#lastIndex, terms: this.#terms };
-    const wrong = checkLogWrite(log, write);
+    return checkLogWrite(log, write);
+  }
+
+  #note(write: LogWrite): void {
+    const last = write.entries.at(-1);
+    if (last === undefined) return;
+    this.#lastIndex = last.index;
+    noteTerms(this.#terms, write);
+  }
+
+  append(write: LogWrite): Promise<void> {
+    const wantsTail = this.#wantsTail && this.#appends.size === 0 && this.#pending.size === 0;
+    this.#wantsTail = false;
+    if (this.#ended !== undefined) return Promise.reject(this.#ended);
+    const wrong = this.#check(write);
     if (wrong !== undefined) return Promise.reject(wrong);
     const bytes = recordBytes(write);
     if (bytes > WRITE_BYTES_MAX) return Promise.reject(invalidArgument("write", `${bytes} bytes, of at most ${WRITE_BYTES_MAX}`));
@@ -213,13 +264,10 @@ class PortStorage implements Storage {
       return Promise.reject(new EngineError("OVERLOADED", "too many bytes wait for the disk", details));
     }
     if (write.vote === undefined && write.entries.length === 0) return this.#settled();
-    const last = write.entries.at(-1);
-    if (last !== undefined) {
-      this.#lastIndex = last.index;
-      noteTerms(this.#terms, write);
-    }
+    this.#note(write);
     const done = new Promise<void>((resolve, reject) => this.#gatherer.add(write, { resolve, reject }));
     if (this.#appends.size < this.#appendsInFlightMax) this.#postAppend();
+    if (wantsTail) this.#tail!.borrow();
     return done;
   }
 
@@ -319,6 +367,7 @@ class PortStorage implements Storage {
 
   async #close(): Promise<void> {
     if (this.#ended === undefined) {
+      this.#tail?.end();
       this.#ended = new EngineError("CLOSED", "the storage is closed", {});
       while (!this.#gatherer.isEmpty) this.#postAppend();
       this.#port.post({ id: this.#nextId++, kind: "close" });
@@ -377,7 +426,7 @@ class PortStorage implements Storage {
     if (gathered === undefined) return;
     const id = this.#nextId++;
     this.#appends.set(id, gathered);
-    this.#port.post({ id, kind: "append", records: gathered.buffer.subarray(0, gathered.used) });
+    this.#post({ id, kind: "append", records: gathered.buffer.subarray(0, gathered.used) });
   }
 
   #request(body: RequestBody): Promise<DiskValue> {
@@ -385,7 +434,7 @@ class PortStorage implements Storage {
     return new Promise((resolve, reject) => {
       const id = this.#nextId++;
       this.#pending.set(id, { resolve, reject });
-      this.#port.post({ ...body, id } as DiskRequest);
+      this.#post({ ...body, id } as DiskRequest);
     });
   }
 
@@ -396,10 +445,14 @@ class PortStorage implements Storage {
       return;
     }
     if (reply.gauges !== undefined) {
-      const { full } = this.#gauges;
+      const { full, times } = this.#gauges;
       this.#gauges = reply.gauges;
       const { syncs, syncMs, commits, commitMs } = reply.gauges.times;
-      this.times.sync.tell(syncs, syncMs);
+      if (syncs !== times.syncs) {
+        this.syncMs = reply.gauges.syncMs;
+        this.#tail?.onSync(this.syncMs);
+        this.times.sync.tell(syncs + this.#ownSyncs.count, syncMs + this.#ownSyncs.ms);
+      }
       this.times.commit.tell(commits, commitMs);
       if (full !== reply.gauges.full) this.#onFullChange();
       if (this.#resets === 0 && reply.gauges.firstIndex > this.#firstIndex) {
@@ -432,6 +485,7 @@ class PortStorage implements Storage {
       this.#ended = error;
       this.#settleFailed(error);
     }
+    this.#tail?.end();
     this.#rejectAll(error);
   }
 

@@ -7,6 +7,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";
 import type { WireError } from "../../errors.ts";
 import type { StoreRequestBody } from "../records/disk-stores.ts";
+import type { LogTail, TailReport } from "../log/lent-tail.ts";
 
 /** Recovers the directory. This must be the first request, and may be sent only once. */
 export interface OpenRequest {
@@ -28,6 +29,8 @@ export interface AppendRequest {
 export type LogRequest =
   | OpenRequest
   | AppendRequest
+  /** Reports what the node's thread has written itself, and asks where it may go on (log/lent-tail.ts). */
+  | ({ readonly id: number; readonly kind: "tail" } & TailReport)
   | { readonly id: number; readonly kind: "found"; readonly meta: SnapshotMeta }
   | {
       readonly id: number;
@@ -58,7 +61,7 @@ export type DiskRequest = LogRequest | OtherRequest;
 
 export function isLogRequest(request: DiskRequest): request is LogRequest {
   const { kind } = request;
-  return kind === "append" || kind === "open" || kind === "found" || kind === "nameStore";
+  return kind === "append" || kind === "tail" || kind === "open" || kind === "found" || kind === "nameStore";
 }
 
 export interface RecoveredWire {
@@ -81,9 +84,10 @@ export interface RecoveredWire {
 
 /**
  * The answer to a request. It is RecoveredWire for open, a Uint8Array for read, openStore and
- * readStore, a number for makeRoom and beginReading, and the store's name for createStore.
+ * readStore, a number for makeRoom and beginReading, the store's name for createStore, and a LogTail
+ * for tail.
  */
-export type DiskValue = RecoveredWire | Uint8Array | number | string | undefined;
+export type DiskValue = RecoveredWire | LogTail | Uint8Array | number | string | undefined;
 
 export interface DiskGauges {
   readonly firstIndex: number;

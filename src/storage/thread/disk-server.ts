@@ -147,6 +147,8 @@ export class DiskServer {
       case "append":
         this.#running().append([request.records]);
         return undefined;
+      case "tail":
+        return this.#running().lendTail(request);
       case "found": {
         const base = foundingBase(request.meta);
         if (this.#log === undefined) this.#log = SegmentLog.begin(this.#logOptions, base, this.#spareBytes);

@@ -5,6 +5,8 @@ import { openDiskThread, openInlineDisk } from "./disk-thread.ts";
 import { openStorage } from "./disk-client.ts";
 import type { ModuleRef } from "../records/record-store.ts";
 import type { Storage } from "../storage.ts";
+import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { createNodeClock } from "../../host/node-clock.ts";
 
 export interface DiskStorageOptions {
   readonly directory: string;
@@ -45,5 +47,7 @@ export interface DiskStorageOptions {
  */
 export async function openDiskStorage(options: DiskStorageOptions): Promise<Storage> {
   const port = options.thread === "worker" ? await openDiskThread(options) : await openInlineDisk(options);
-  return openStorage({ port, tailBytesMax: options.tailBytesMax, onProgress: options.onProgress });
+  const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: !options.unsafeNoFsync });
+  const tailHost = { fileSystem, now: createNodeClock().now };
+  return openStorage({ port, tailHost, tailBytesMax: options.tailBytesMax, onProgress: options.onProgress });
 }

@@ -26,6 +26,9 @@ const CLOSE_MS_MAX = 5000;
  */
 const INLINE_IDLE_MS = 5;
 
+/** The thread keeps few objects alive, so a small young generation does. V8 would let it grow to 48 MB. */
+const YOUNG_MB_MAX = 3;
+
 /**
  * Starts the disk thread and locks the directory. Makes the directory if there is none. Rejects
  * with IN_USE, NO_SPACE, DISK_FAILED or INVALID_ARGUMENT.
@@ -42,6 +45,7 @@ export async function openDiskThread(
   const worker = new Worker(file, {
     workerData,
     execArgv: [],
+    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB_MAX },
     env: {},
     name: "disk",
   });

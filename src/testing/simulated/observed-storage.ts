@@ -84,6 +84,14 @@ export class ObservedStorage implements Storage {
     this.#onlooker.onPersisted(kept);
   }
 
+  appendAtOnce(entries: readonly Entry[]): boolean {
+    if (this.#storage.appendAtOnce?.(entries) !== true) return false;
+    const kept: LogWrite = { vote: undefined, entries: [...entries] };
+    this.#onlooker.onWrite(kept);
+    this.#onlooker.onPersisted(kept);
+    return true;
+  }
+
   read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]> {
     return this.#storage.read(range);
   }

@@ -290,7 +290,7 @@ export class SimCluster<E extends SimFront = Engine> {
       clockOrigin: `${node.name} ${node.powerLosses}`,
       random: this.random.split(`node ${node.name} ${node.boot}`),
       openStorage: async () => {
-        const storage = await openStorage({ port: node.disk.open(process) });
+        const storage = await openStorage({ port: node.disk.open(process), tailHost: node.disk.tailHost(process) });
         if (told === undefined) return storage;
         told.onRecovered(storage.recovered);
         return new ObservedStorage(storage, told);

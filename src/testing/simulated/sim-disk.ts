@@ -10,6 +10,7 @@ import { SimFileSystem, SimulatedCrash } from "./sim-file-system.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
+import type { TailHost } from "../../storage/log/lent-tail.ts";
 
 /** How long requests take. */
 export interface DiskSpeed {
@@ -46,6 +47,18 @@ export class SimDisk {
   /** Tells whether a request does not return. It goes on when the disk is released. */
   get isHung(): boolean {
     return this.#isHung;
+  }
+
+  /**
+   * Returns what a node needs to write in its own thread. Virtual time cannot pass within a call,
+   * so a disk that is slow, hangs or is about to lose its power refuses such writes.
+   */
+  tailHost(process: SimProcess): TailHost {
+    return {
+      fileSystem: this.fileSystem,
+      now: () => process.clock.now(),
+      refuses: () => this.speed.maxMs > HEALTHY_DISK.maxMs || this.#isHung || (this.#hangsAt ?? this.#onPowerLost) !== undefined,
+    };
   }
 
   hang(): void {

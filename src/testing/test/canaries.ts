@@ -4,6 +4,7 @@
  */
 import type { SwarmProfile } from "../fault-plan.ts";
 import {
+  ALONE,
   CROWDED,
   DISKS,
   ELECTIONS,
@@ -345,6 +346,18 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
+    name: "a member that is alone answers for a group that it has written itself and not synced",
+    edits: [{ file: "storage/log/lent-tail.ts", find: "loan.file.dataSync();", replace: "" }],
+    profile: { ...ALONE, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
+    seedsMax: 5,
+  },
+  {
+    name: "a leader reads as if it were alone",
+    edits: [{ file: "node/data/kv-state.ts", find: "raft.isAlone ? 1 : 0", replace: "raft.ready ? 1 : 0" }],
+    profile: { ...STRANDED, workload: { ...STRANDED.workload!, leaseReadShare: 0 } },
+    seedsMax: 20,
+  },
+  {
     name: "a follower acknowledges across a gap",
     edits: [
       raft(
@@ -435,11 +448,16 @@ export const CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "node/node.ts",
-        find: "    this.#scheduled = true;\n",
-        replace:
-          "    this.#scheduled = true;\n    const early = this.#environment.clock.now();\n    const earlyWall = this.#environment.clock.wallNow();\n",
+        find: "    this.#environment.clock.defer(this.#runTurn);\n",
+        replace: `const { clock } = this.#environment;
+          clock.defer(this.#runTurn.bind(this, clock.now(), clock.wallNow()));`,
       },
-      { file: "node/node.ts", find: "        this.#turn();\n", replace: "        this.#turn(early, earlyWall);\n" },
+      {
+        file: "node/node.ts",
+        find: "#runTurn = (): void => {",
+        replace: "#runTurn = (early: number, earlyWall: number): void => {",
+      },
+      { file: "node/node.ts", find: "      this.#turn();\n", replace: "      this.#turn(early, earlyWall);\n" },
       { file: "node/node.ts", find: "  #turn(): void {", replace: "  #turn(now: number, wallNow: number): void {" },
       {
         file: "node/node.ts",

@@ -6,7 +6,7 @@
  */
 import assert from "node:assert/strict";
 import type { Raft } from "../raft.ts";
-import { configurationOfLetters, idOf, letterOf, recordOf, TestCluster, type TestMember } from "./cluster.ts";
+import { configurationOfLetters, idOf, letterOf, recordOf, TestCluster, TIMING, type TestMember } from "./cluster.ts";
 import { Invariants } from "./invariants.ts";
 
 const LETTERS = "ABCDE";
@@ -87,6 +87,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
   const cluster = new TestCluster({
     letters: LETTERS,
     configuration: configurationOfLetters({ voters }),
+    timing: { ...TIMING, spareDelayMs: seed % 2 === 0 ? 0 : 20 },
     limits: {
       entriesInMemoryBytesMax: 400,
       inflightMessagesMax: 4,

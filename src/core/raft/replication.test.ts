@@ -1,0 +1,94 @@
+/** Members that the quorum does not need get their entries a little later, and several at once. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { configurationOfLetters, idOf, letterOf, TestCluster, TIMING, type TestMember } from "./test/cluster.ts";
+
+const SPARE_DELAY_MS = 4;
+
+/** Returns a leader that has just sent an entry to all members. `write` returns who is sent the next one. */
+function writing(voters: string, learners = ""): { cluster: TestCluster; leader: TestMember; write: () => string } {
+  const timing = { ...TIMING, spareDelayMs: SPARE_DELAY_MS };
+  const cluster = new TestCluster({
+    letters: voters + learners,
+    configuration: configurationOfLetters({ voters, learners }),
+    timing,
+  });
+  const leader = cluster.elect("A");
+  cluster.advance(SPARE_DELAY_MS);
+  const write = (): string => {
+    leader.propose("x");
+    const sent = cluster.messages.filter((message) => message.kind === "AppendEntries" && message.entries.length > 0);
+    cluster.settle();
+    return sent.map(({ to }) => letterOf(to)).join("");
+  };
+  assert.equal(write(), (voters + learners).slice(1), "the first write after a pause goes to all");
+  return { cluster, leader, write };
+}
+
+for (const [voters, learners, quick] of [
+  ["AB", "", "B"],
+  ["ABC", "", "B"],
+  ["ABCD", "", "BC"],
+  ["ABCDE", "", "BC"],
+  ["ABC", "D", "B"],
+  ["A", "B", ""],
+] as const) {
+  test(`the voters ${voters} commit at once, and their other members and learners "${learners}" follow after the delay`, () => {
+    const { cluster, leader, write } = writing(voters, learners);
+    assert.deepEqual([write(), write()], [quick, quick]);
+    assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
+    assert.ok(leader.raft.nextDeadline() <= leader.now + SPARE_DELAY_MS);
+    cluster.advance(SPARE_DELAY_MS);
+    cluster.settle();
+    for (const { raft } of cluster.members.values()) assert.equal(raft.commitIndex, leader.raft.lastIndex);
+    assert.ok(leader.raft.nextDeadline() > leader.now);
+  });
+}
+
+test("if the quick member fails, one write waits for the delay, and then the other one is the quick member", () => {
+  const { cluster, leader, write } = writing("ABC");
+  cluster.member("B").crash();
+  write();
+  assert.equal(leader.raft.commitIndex, leader.raft.lastIndex - 1);
+  cluster.advance(SPARE_DELAY_MS);
+  cluster.settle();
+  for (let i = 0; i < 3; i++) assert.match(write(), /C/);
+  assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
+});
+
+test("a member gets everything at once when it asks for a read index, or waits for a commit", () => {
+  for (const way of ["read", "commit"]) {
+    const { cluster, leader, write } = writing("ABC");
+    write();
+    const spare = cluster.member("C");
+    if (way === "read") spare.raft.requestRead(1);
+    else leader.raft.awaitCommit(idOf("C"), leader.raft.lastIndex);
+    for (const member of [spare, leader]) member.turn();
+    cluster.settle();
+    assert.equal(spare.raft.commitIndex, leader.raft.lastIndex);
+    assert.match(write(), /C/);
+  }
+});
+
+test("nothing is held back while the leader's own disk lags", () => {
+  const { cluster, leader } = writing("ABC");
+  const run = (): void => {
+    while (cluster.deliverOne() !== undefined || cluster.member("B").persist() || cluster.member("C").persist());
+  };
+  leader.propose("waits for the spare member");
+  cluster.advance(SPARE_DELAY_MS);
+  run();
+  leader.propose("does not wait");
+  run();
+  assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
+  assert.equal(leader.raft.persistedIndex, leader.raft.lastIndex - 2);
+});
+
+test("a transfer of leadership does not wait for the delay", () => {
+  const { cluster, leader, write } = writing("ABC");
+  write();
+  assert.equal(leader.raft.transferLeadership(idOf("C")), undefined);
+  leader.turn();
+  cluster.settle();
+  assert.equal(cluster.member("C").raft.role, "leader");
+});

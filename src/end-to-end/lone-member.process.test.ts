@@ -1,0 +1,74 @@
+/**
+ * A member without other members syncs in the node's thread, and its callers read single keys from
+ * shared memory. These tests show what that must not change.
+ */
+import assert from "node:assert/strict";
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Engine, EngineError } from "d-engine";
+
+/** Opens an engine, and lets its disk prove that it is quick. */
+async function openQuick(context: TestContext): Promise<{ engine: Engine; fault: (order: string) => string }> {
+  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-lone-"));
+  const dataDir = path.join(directory, "data");
+  const workerUrl = new URL("faulty/worker.js", import.meta.url);
+  const engine = await Engine.open({ dataDir, workerUrl, log: () => {} });
+  context.after(async () => {
+    await engine.close();
+    rmSync(directory, { recursive: true, force: true });
+  });
+  for (let i = 0; i < 200; i++) await engine.put("a", "1");
+  const fault = (order: string): string => {
+    writeFileSync(`${dataDir}.fault`, order);
+    return `${dataDir}.fault`;
+  };
+  return { engine, fault };
+}
+
+test("single keys are read during a sync that stalls, and everything is read during the next one", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  for (const read of [() => engine.get("a"), async () => (await engine.range({ prefix: "a" })).kvs[0]]) {
+    const before = await read();
+    const order = fault("stall 1500");
+    const writing = engine.put("a", "2").then(() => "written");
+    while (existsSync(order)) await sleep(5);
+    const first = await Promise.race([writing, read().then((kv) => kv?.modRevision)]);
+    assert.equal(first, before?.modRevision, "the read is answered first, and does not show what is not synced");
+    await writing;
+  }
+});
+
+test("a sync that fails stops the member, and its write is not acknowledged", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  fault("failing 0");
+  await assert.rejects(engine.put("a", "2"), (error) => EngineError.is(error) && error.mayHaveApplied);
+  assert.ok(engine.state.kind === "failed" && engine.state.error.code === "DISK_FAILED");
+  await assert.rejects(engine.get("a"), (error) => EngineError.is(error, "UNAVAILABLE"));
+});
+
+test("a read does not overtake a watch that was opened before it", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  const order = fault("stall 300");
+  const writing = engine.put("a", "2");
+  while (existsSync(order)) await sleep(5);
+  // The watch reaches the node after that write. So the read must show the write.
+  const watch = engine.watch("a");
+  const seen = [(await engine.get("a"))?.text()];
+  await writing;
+  await engine.put("a", "3");
+  for await (const batch of watch) {
+    if (batch.kind === "events") seen.push(...batch.events.map((event) => ("kv" in event ? event.kv.text() : undefined)));
+    if (seen.includes("3")) break;
+  }
+  assert.ok(seen.includes("2"), seen.join());
+});
+
+test("a loop of linearizable reads lets timers run", async (context) => {
+  const { engine } = await openQuick(context);
+  const writing = sleep(5).then(() => engine.put("b", "1"));
+  for (let reads = 0; (await engine.get("b")) === undefined; reads++) assert.ok(reads < 5_000_000);
+  await writing;
+});

@@ -1,0 +1,158 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { setImmediate as idle } from "node:timers/promises";
+import type { Entry } from "../../core/raft/entry.ts";
+import { EngineError } from "../../errors.ts";
+import { SimulatedCrash, type SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
+import type { Storage } from "../storage.ts";
+import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "../test/fixture.ts";
+
+/** Writes to a new log as a member does that is alone. */
+class Writer {
+  readonly acknowledged: Entry[] = [];
+  /** How many entries the caller's thread has written. */
+  atOnce = 0;
+  /** Each reading of the clock moves it by this much, and so each write takes this long. */
+  stepMs = 0;
+  nowMs = 0;
+  storage!: Storage;
+  #crash!: Promise<never>;
+
+  async open(fileSystem: SimFileSystem, segmentBytes: number): Promise<this> {
+    const tailHost = { fileSystem, now: () => (this.nowMs += this.stepMs) };
+    const { storage, port } = await openSim(fileSystem, { seed: 1, segmentBytes, tailHost });
+    this.storage = storage;
+    this.#crash = port.whenCrashed.then(() => Promise.reject(new SimulatedCrash()));
+    await this.unlessCrashed(storage.found(meta()));
+    return this;
+  }
+
+  unlessCrashed<T>(work: Promise<T>): Promise<T> {
+    return Promise.race([work, this.#crash]);
+  }
+
+  /** Returns how many of the entries the caller's thread has written. */
+  async write(count: number, payloadBytes = 300): Promise<number> {
+    const before = this.atOnce;
+    for (let left = count; left > 0; left--) {
+      const entries = [entry(this.storage.lastIndex + 1, 1, payloadBytes)];
+      if (this.storage.appendAtOnce!(entries)) this.atOnce++;
+      else await this.unlessCrashed(this.storage.append({ vote: undefined, entries }));
+      this.acknowledged.push(...entries);
+      await idle();
+    }
+    return this.atOnce - before;
+  }
+}
+
+/** Cuts the power, and fails if an acknowledged entry is missing. Only the next one may be there too. */
+async function checkAfterCrash(fileSystem: SimFileSystem, { acknowledged }: Writer, segmentBytes: number): Promise<void> {
+  fileSystem.clearFaults();
+  fileSystem.crash();
+  const { storage } = await openSim(fileSystem, { segmentBytes });
+  if (acknowledged.length === 0) return;
+  const found = await readAll(storage);
+  assert.deepEqual(
+    plain(found.filter(({ index }) => index <= acknowledged.length)),
+    plain(acknowledged.slice(storage.firstIndex - 1)),
+  );
+  assert.ok(storage.lastIndex <= acknowledged.length + 1);
+}
+
+const LARGE = 4 << 20;
+
+test("the disk thread knows all that the node has written, across reports and segments", async () => {
+  const fileSystem = newSim();
+  const writer = await new Writer().open(fileSystem, 400 << 10);
+  const { storage } = writer;
+  assert.ok((await writer.write(2_000)) > 1_950);
+  const counted = [storage.logBytes, storage.times!.sync.count];
+  assert.deepEqual(plain(await readAll(storage)), plain(writer.acknowledged));
+  assert.deepEqual(counted, [storage.logBytes, 2_000], "the gauges were right before the last report");
+  await checkAfterCrash(fileSystem, writer, 400 << 10);
+});
+
+test("a crash at any file operation loses nothing that the node has written and acknowledged itself", async () => {
+  const live = async (fileSystem: SimFileSystem, writer: Writer): Promise<void> => {
+    await writer.open(fileSystem, 8_192);
+    await writer.write(30);
+    await writer.unlessCrashed(nameImage(writer.storage, { index: 25 }));
+    await writer.write(5, 900);
+    await writer.unlessCrashed(writer.storage.discard(25));
+    await writer.write(5);
+    await writer.unlessCrashed(writer.storage.append({ vote: { term: 2, votedFor: undefined }, entries: [] }));
+    await writer.write(10);
+  };
+  const [whole, unharmed] = [newSim(), new Writer()];
+  await live(whole, unharmed);
+  assert.ok(unharmed.atOnce > 20);
+  for (let at = 0; at < whole.operations; at++) {
+    const [fileSystem, writer] = [newSim(at), new Writer()];
+    fileSystem.crashAfterOperations(at);
+    await live(fileSystem, writer).catch((error: unknown) => assert.ok(error instanceof SimulatedCrash, String(error)));
+    await checkAfterCrash(fileSystem, writer, 8_192);
+  }
+});
+
+test("space that was asked for before another request is not used", async () => {
+  const fileSystem = newSim();
+  const writer = await new Writer().open(fileSystem, LARGE);
+  const { storage } = writer;
+  await writer.write(20);
+  await readAll(storage);
+  const [first, second] = [entry(21, 1), entry(22, 1)];
+  assert.equal(storage.appendAtOnce!([first]), false);
+  // The answer about the space lies between the two appends, and names the place of the second.
+  await Promise.all([first, second].map((one) => storage.append({ vote: undefined, entries: [one] })));
+  writer.acknowledged.push(first, second);
+  assert.equal(await writer.write(3), 2);
+  await checkAfterCrash(fileSystem, writer, LARGE);
+});
+
+for (const operation of ["write", "dataSync"] as const) {
+  test(`a ${operation} that fails in the node's thread ends the storage`, async () => {
+    const fileSystem = newSim();
+    const writer = await new Writer().open(fileSystem, 8_192 * 4);
+    assert.ok((await writer.write(20)) > 0);
+    fileSystem.fail({ operation, errno: "EIO", pathPart: ".log" });
+    await assert.rejects(writer.write(1), (error) => EngineError.is(error, "DISK_FAILED"));
+    assert.equal((await writer.storage.failed).code, "DISK_FAILED");
+    await checkAfterCrash(fileSystem, writer, 8_192 * 4);
+  });
+
+  test(`after a ${operation} without space in the node's thread, the log goes on in the spare`, async () => {
+    const fileSystem = newSim();
+    const writer = await new Writer().open(fileSystem, 8_192 * 4);
+    assert.ok((await writer.write(20)) > 0);
+    fileSystem.fail({ operation, errno: "ENOSPC", pathPart: ".log" });
+    assert.equal(await writer.write(5), 0);
+    assert.ok(writer.storage.full);
+    await checkAfterCrash(fileSystem, writer, 8_192 * 4);
+  });
+}
+
+test("the node acknowledges nothing that it has written to a file which somebody has removed", async () => {
+  const fileSystem = newSim();
+  const writer = await new Writer().open(fileSystem, LARGE);
+  assert.ok((await writer.write(20)) > 0);
+  fileSystem.remove(fileSystem.paths().find((path) => path.endsWith(".log"))!);
+  await assert.rejects(writer.write(1), (error) => EngineError.is(error, "DISK_FAILED"));
+});
+
+test("the disk thread writes what is long, and everything on a disk that is slow or has stalled in the last minute", async () => {
+  const writer = await new Writer().open(newSim(), LARGE);
+  assert.equal(await writer.write(10), 0, "the disk has not proved itself yet");
+  await writer.write(10);
+  assert.equal(await writer.write(3, 40_000), 0);
+  assert.equal(await writer.write(3), 2);
+  writer.stepMs = 5;
+  assert.equal(await writer.write(4), 3, "three syncs of 5 ms lift the mean above 1 ms");
+  writer.stepMs = 0;
+  await writer.write(20);
+  writer.stepMs = 60;
+  assert.equal(await writer.write(1), 1);
+  writer.stepMs = 0;
+  assert.equal(await writer.write(100), 0);
+  writer.nowMs += 60_000;
+  assert.equal(await writer.write(3), 2);
+});
