@@ -11,11 +11,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
 
 /** Opens an engine, and lets its disk prove that it is quick. */
-async function openQuick(context: TestContext): Promise<{ engine: Engine; fault: (order: string) => string }> {
+async function openQuick(context: TestContext): Promise<{ engine: Engine; fault: (order: string) => string; logged: string[] }> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-lone-"));
   const dataDir = path.join(directory, "data");
   const workerUrl = new URL("faulty/worker.js", import.meta.url);
-  const engine = await Engine.open({ dataDir, workerUrl, log: () => {} });
+  const logged: string[] = [];
+  const engine = await Engine.open({ dataDir, workerUrl, log: ({ message }) => void logged.push(message) });
   context.after(async () => {
     await engine.close();
     rmSync(directory, { recursive: true, force: true });
@@ -25,12 +26,13 @@ async function openQuick(context: TestContext): Promise<{ engine: Engine; fault:
     writeFileSync(`${dataDir}.fault`, order);
     return `${dataDir}.fault`;
   };
-  return { engine, fault };
+  return { engine, fault, logged };
 }
 
 test("single keys are read during a sync that stalls, and everything is read during the next one", async (context) => {
-  const { engine, fault } = await openQuick(context);
-  for (const read of [() => engine.get("a"), async () => (await engine.range({ prefix: "a" })).kvs[0]]) {
+  const { engine, fault, logged } = await openQuick(context);
+  const { signal } = new AbortController();
+  for (const read of [() => engine.get("a", { signal }), async () => (await engine.range({ prefix: "a" })).kvs[0]]) {
     const before = await read();
     const order = fault("stall 1500");
     const writing = engine.put("a", "2").then(() => "written");
@@ -39,6 +41,22 @@ test("single keys are read during a sync that stalls, and everything is read dur
     assert.equal(first, before?.modRevision, "the read is answered first, and does not show what is not synced");
     await writing;
   }
+  assert.equal(logged.filter((message) => message === "a sync of the log was slow").length, 2);
+});
+
+test("a lease that is renewed in time outlives a stall that is longer than its time to live", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  const lease = await engine.lease({ ttlMs: 1_500, keepAlive: false });
+  for (let i = 0; i < 5; i++) await engine.put("b", "1", { lease: lease.id });
+  const order = fault("stall 2000");
+  const calls: Promise<unknown>[] = [engine.put("a", "2")];
+  while (existsSync(order)) await sleep(5);
+  for (let i = 0; i < 10; i++) {
+    calls.push(engine.leases.renew(lease.id));
+    await sleep(200);
+  }
+  await Promise.all(calls);
+  assert.equal((await engine.get("b"))?.text(), "1");
 });
 
 test("a sync that fails stops the member, and its write is not acknowledged", async (context) => {

@@ -1,9 +1,10 @@
 /**
  * The synchronous file calls that storage is built on.
  *
- * The real implementation wraps `node:fs`. Only the disk thread calls it, or another thread if its
- * caller asked for that. The simulator's implementation knows sectors, unsynced writes and faults.
- * Every method throws a FileError. No operation is repeated, except while too many files are open
+ * The real implementation wraps `node:fs`. The disk thread calls it, and so does the node's thread
+ * of a member that is alone. Other threads do only if their caller has asked for that. The
+ * simulator's implementation knows sectors, unsynced writes and faults. Every method throws a
+ * FileError. No operation is repeated, except while too many files are open
  * (NodeFileSystemOptions).
  */
 export interface FileSystem {

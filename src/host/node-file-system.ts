@@ -1,6 +1,7 @@
 /**
  * The real FileSystem. It uses synchronous calls of `node:fs`, which do not use libuv's thread
- * pool. Only the disk thread calls it, or another thread if its caller asked for that.
+ * pool. The disk thread calls it, and so does the node's thread of a member that is alone. Other
+ * threads do only if their caller has asked for that.
  */
 import {
   closeSync,

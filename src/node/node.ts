@@ -98,7 +98,7 @@ import { Snapshots } from "./stored/snapshots.ts";
 import { TurnTimer } from "./context/turn-timer.ts";
 
 /** While writes follow each other closely, a member that the quorum does not need lags by this much. */
-const SPARE_DELAY_MS = 4;
+const BATCH_DELAY_MS = 4;
 
 /** Serves a frame of another member. `now` is the node's clock in this turn. */
 type FrameHandler = (from: MemberId, bytes: Uint8Array, raft: Raft, now: number) => void;
@@ -433,7 +433,7 @@ export class Node {
     const raft = new Raft({
       id: this.#identity.memberId,
       recovered,
-      timing: { electionTimeoutMs, heartbeatMs, spareDelayMs: Math.min(SPARE_DELAY_MS, heartbeatMs / 2) },
+      timing: { electionTimeoutMs, heartbeatMs, batchDelayMs: Math.min(BATCH_DELAY_MS, heartbeatMs / 2) },
       limits: { entriesInMemoryBytesMax: logMemoryBytesMax, uncommittedBytesMax: logMemoryBytesMax },
       random: () => random.uint32(),
       now,

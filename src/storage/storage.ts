@@ -1,7 +1,8 @@
 /**
  * A member's disk as its node sees it: the log, the record store that the log names, and the
  * member's identity. The calls are asynchronous, because the disk thread makes the file calls. It
- * serves the log first. After a failure every call rejects: see `failed`.
+ * serves the log first. Only appendAtOnce() writes in the caller's thread. After a failure every
+ * call rejects: see `failed`.
  */
 import type { CallTimes } from "../core/time-histogram.ts";
 import type { Entry } from "../core/raft/entry.ts";

@@ -7,17 +7,19 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { pathToFileURL } from "node:url";
+import { cachedDataVersionTag } from "node:v8";
 import { Script } from "node:vm";
 import { getEnvironmentData, isMainThread, setEnvironmentData } from "node:worker_threads";
 import { crc32 } from "node:zlib";
 import { CodeCache } from "./code-cache.ts";
-import { optimiseLate } from "./v8-tuning.ts";
+import { optimiseLate, postponeBound } from "./v8-tuning.ts";
 
 /**
  * The cache is written this long after the start. V8 compiles a function at its first call, so by
  * then the cache has the functions that a start and the first calls need.
  */
 const WRITE_AFTER_MS = 2_000;
+const FURTHER_ATTEMPTS = 30;
 /** Under this name the threads inherit the places, because they get no environment variables. */
 const PLACES = "d-engine: code cache";
 
@@ -51,8 +53,15 @@ function importModule(name: string): Promise<unknown> {
   return import(name);
 }
 
+/** Waits for a moment in which V8 has the settings of a start (v8-tuning.ts). The next start would refuse any other code. */
 function writeLater(cache: CodeCache, script: Script): void {
-  setTimeout(() => void cache.write(() => script.createCachedData()), WRITE_AFTER_MS).unref();
+  const tag = cachedDataVersionTag();
+  const attempt = (left: number): void => {
+    if (cachedDataVersionTag() === tag) void cache.write(() => script.createCachedData());
+    else if (left > 0) setTimeout(attempt, WRITE_AFTER_MS, left - 1).unref();
+  };
+  setTimeout(attempt, WRITE_AFTER_MS, FURTHER_ATTEMPTS).unref();
+  if (isMainThread) postponeBound(2 * WRITE_AFTER_MS);
 }
 
 /** The user's own directory for caches serves installations that cannot be written. */

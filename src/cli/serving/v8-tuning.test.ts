@@ -6,7 +6,7 @@ import { test } from "node:test";
 function youngMiB(start: string): number {
   const program = `
     import { cachedDataVersionTag, getHeapSpaceStatistics } from "node:v8";
-    import { boundYoungGeneration, optimiseLate } from ${JSON.stringify(import.meta.resolve("./v8-tuning.js"))};
+    import { boundYoungGeneration, optimiseLate, postponeBound } from ${JSON.stringify(import.meta.resolve("./v8-tuning.js"))};
     const tag = cachedDataVersionTag();
     optimiseLate(true);
     optimiseLate(false);
@@ -26,6 +26,7 @@ function youngMiB(start: string): number {
 }
 
 test("the young generation stays small, and cached code is good again after an opening", () => {
-  assert.ok(youngMiB("") >= 16);
-  assert.ok(youngMiB("boundYoungGeneration();") < 12);
+  const unbound = youngMiB("");
+  assert.ok(youngMiB("boundYoungGeneration();") <= unbound / 2);
+  assert.ok(youngMiB("postponeBound(1); boundYoungGeneration();") > unbound / 2);
 });

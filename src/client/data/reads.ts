@@ -73,14 +73,13 @@ export class LocalReads {
     signal: AbortSignal | undefined,
   ): Promise<KeyValue | undefined> {
     // Only the node can tell how old its state may be.
-    const isCancellable = consistency === "linearizable" && signal !== undefined;
-    if (!isCancellable && stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
+    if (stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
       const written = writeKey(key);
       const sharedKey = written > 0 ? writtenKey : toKey(key);
       const hit = this.shared!.get(sharedKey, written > 0 ? written : sharedKey.byteLength);
       if (hit !== "retry") {
         const kv = hit && createKeyValueOf(typeof key === "string" ? key : new Uint8Array(sharedKey), hit);
-        return consistency === "linearizable" ? this.#later(kv) : Promise.resolve(kv);
+        return consistency === "linearizable" ? this.#later(kv, signal) : Promise.resolve(kv);
       }
     }
     const bytes = toKey(key);
@@ -96,14 +95,16 @@ export class LocalReads {
    * Resolves after a turn of the event loop. A loop that waits for a key by linearizable reads must
    * let timers and sockets run, however many members the cluster has.
    */
-  #later(kv: KeyValue | undefined): Promise<KeyValue | undefined> {
+  #later(kv: KeyValue | undefined, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
     this.#nextTick ??= new Promise((resolve) =>
       this.#context.clock.defer(() => {
         this.#nextTick = undefined;
         resolve();
       }),
     );
-    return this.#nextTick.then(() => kv);
+    const tick = this.#nextTick;
+    if (signal === undefined) return tick.then(() => kv);
+    return this.#context.abortable(signal, false, (resolve) => void tick.then(() => resolve(kv)));
   }
 
   /** Returns the newest revision that the node has applied, as far as this thread knows. */

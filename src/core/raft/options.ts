@@ -24,7 +24,7 @@ export interface RaftTiming {
    * A member that the quorum does not need gets an append at most once in this time (replication.ts).
    * The default is 0: all members get each entry at once.
    */
-  readonly spareDelayMs?: number;
+  readonly batchDelayMs?: number;
 }
 
 /** The bounds on memory and on messages under way. */
@@ -109,8 +109,8 @@ export function resolveTiming(timing: RaftTiming): Required<RaftTiming> {
     timing.leaseDriftMs ?? Math.min(Math.max(timing.electionTimeoutMs / 10, SUSPENSION_MS), timing.electionTimeoutMs * 0.9);
   assert(timing.heartbeatMs > 0 && timing.heartbeatMs < timing.electionTimeoutMs, "0 < heartbeatMs < electionTimeoutMs");
   assert(leaseDriftMs >= 0 && leaseDriftMs < timing.electionTimeoutMs, "0 <= leaseDriftMs < electionTimeoutMs");
-  const { electionTimeoutMs, heartbeatMs, spareDelayMs = 0 } = timing;
-  return { electionTimeoutMs, heartbeatMs, leaseDriftMs, spareDelayMs };
+  const { electionTimeoutMs, heartbeatMs, batchDelayMs = 0 } = timing;
+  return { electionTimeoutMs, heartbeatMs, leaseDriftMs, batchDelayMs };
 }
 
 /** Fills in the defaults. Each bound must allow at least one message or byte. */

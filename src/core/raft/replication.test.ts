@@ -3,18 +3,18 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { configurationOfLetters, idOf, letterOf, TestCluster, TIMING, type TestMember } from "./test/cluster.ts";
 
-const SPARE_DELAY_MS = 4;
+const BATCH_DELAY_MS = 4;
 
 /** Returns a leader that has just sent an entry to all members. `write` returns who is sent the next one. */
 function writing(voters: string, learners = ""): { cluster: TestCluster; leader: TestMember; write: () => string } {
-  const timing = { ...TIMING, spareDelayMs: SPARE_DELAY_MS };
+  const timing = { ...TIMING, batchDelayMs: BATCH_DELAY_MS };
   const cluster = new TestCluster({
     letters: voters + learners,
     configuration: configurationOfLetters({ voters, learners }),
     timing,
   });
   const leader = cluster.elect("A");
-  cluster.advance(SPARE_DELAY_MS);
+  cluster.advance(BATCH_DELAY_MS);
   const write = (): string => {
     leader.propose("x");
     const sent = cluster.messages.filter((message) => message.kind === "AppendEntries" && message.entries.length > 0);
@@ -37,8 +37,8 @@ for (const [voters, learners, quick] of [
     const { cluster, leader, write } = writing(voters, learners);
     assert.deepEqual([write(), write()], [quick, quick]);
     assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
-    assert.ok(leader.raft.nextDeadline() <= leader.now + SPARE_DELAY_MS);
-    cluster.advance(SPARE_DELAY_MS);
+    assert.ok(leader.raft.nextDeadline() <= leader.now + BATCH_DELAY_MS);
+    cluster.advance(BATCH_DELAY_MS);
     cluster.settle();
     for (const { raft } of cluster.members.values()) assert.equal(raft.commitIndex, leader.raft.lastIndex);
     assert.ok(leader.raft.nextDeadline() > leader.now);
@@ -50,7 +50,7 @@ test("if the quick member fails, one write waits for the delay, and then the oth
   cluster.member("B").crash();
   write();
   assert.equal(leader.raft.commitIndex, leader.raft.lastIndex - 1);
-  cluster.advance(SPARE_DELAY_MS);
+  cluster.advance(BATCH_DELAY_MS);
   cluster.settle();
   for (let i = 0; i < 3; i++) assert.match(write(), /C/);
   assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
@@ -60,12 +60,12 @@ test("a member gets everything at once when it asks for a read index, or waits f
   for (const way of ["read", "commit"]) {
     const { cluster, leader, write } = writing("ABC");
     write();
-    const spare = cluster.member("C");
-    if (way === "read") spare.raft.requestRead(1);
+    const lagging = cluster.member("C");
+    if (way === "read") lagging.raft.requestRead(1);
     else leader.raft.awaitCommit(idOf("C"), leader.raft.lastIndex);
-    for (const member of [spare, leader]) member.turn();
+    for (const member of [lagging, leader]) member.turn();
     cluster.settle();
-    assert.equal(spare.raft.commitIndex, leader.raft.lastIndex);
+    assert.equal(lagging.raft.commitIndex, leader.raft.lastIndex);
     assert.match(write(), /C/);
   }
 });
@@ -75,8 +75,8 @@ test("nothing is held back while the leader's own disk lags", () => {
   const run = (): void => {
     while (cluster.deliverOne() !== undefined || cluster.member("B").persist() || cluster.member("C").persist());
   };
-  leader.propose("waits for the spare member");
-  cluster.advance(SPARE_DELAY_MS);
+  leader.propose("waits for the lagging member");
+  cluster.advance(BATCH_DELAY_MS);
   run();
   leader.propose("does not wait");
   run();

@@ -174,9 +174,9 @@ function sendTo(state: RaftState, progress: Progress): void {
   const { log, limits } = state;
   progress.entriesDue = Number.POSITIVE_INFINITY;
   if (progress.state === "snapshot") return;
-  if (isSpare(state, progress)) {
-    // That append also tells what is committed.
-    progress.entriesDue = progress.entriesSentAt + state.timing.spareDelayMs;
+  if (mayWait(state, progress)) {
+    // The delayed append will carry the commit index.
+    progress.entriesDue = progress.entriesSentAt + state.timing.batchDelayMs;
     progress.commitDue = Number.POSITIVE_INFINITY;
     return;
   }
@@ -214,12 +214,13 @@ function sendTo(state: RaftState, progress: Progress): void {
  * quickest members. For the others, one append and one sync can serve several rounds. With three
  * members and a write each millisecond, that saves a quarter of all work.
  *
- * The first write after a pause goes to all members at once. If a quick member fails, a write waits
- * for spareDelayMs at most. The member that acknowledges it is ahead from then on, and takes its place.
+ * The first write after a pause goes to all members at once, and so does each write for a member that
+ * has callers of its own. If a quick member fails, one write waits up to batchDelayMs longer. The
+ * member that acknowledges this write is ahead then, and so becomes a quick one.
  */
-function isSpare(state: RaftState, progress: Progress): boolean {
+function mayWait(state: RaftState, progress: Progress): boolean {
   const { now, log, configuration } = state;
-  if (now >= progress.entriesSentAt + state.timing.spareDelayMs || now < progress.hurriedUntil) return false;
+  if (now >= progress.entriesSentAt + state.timing.batchDelayMs || now < progress.hurriedUntil) return false;
   if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
   // The quorum counts on the leader's own disk, so that must keep up.
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;

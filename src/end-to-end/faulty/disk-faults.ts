@@ -1,6 +1,6 @@
 /**
- * Gives the disk of a data directory faults on request. The file
- * DIRECTORY.fault says which one, as a word and a number:
+ * Gives the disk of a data directory faults on request. The file DIRECTORY.fault says which one,
+ * as a word and a number:
  *
  *   stall MS     the next sync takes this much longer, and removes the file
  *   slow MS      each sync takes this much longer

@@ -24,6 +24,15 @@ const URGENT: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "AppendEntriesReply",
 ]);
 
+/** A sync that takes this long is logged. So there is at most one such warning in a second. */
+const SLOW_SYNC_MS = 1_000;
+
+/**
+ * The node does not sync in its own thread while a lease or a key has less time to live than this.
+ * A renewal counts from the turn that proposes it, so one that waited behind a stall would be too late.
+ */
+const LEASE_MS_MIN = 5_000;
+
 /** A log write that is on disk. */
 interface Persisted {
   readonly vote: Vote | undefined;
@@ -43,6 +52,7 @@ export class RaftOutput implements TurnPart {
    */
   #began: number[] = [];
   #heldMessages: Message[] = [];
+  #warnedOfMs = 0;
 
   constructor({
     context,
@@ -112,10 +122,14 @@ export class RaftOutput implements TurnPart {
    */
   #persistAtOnce({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
     if (!raft.isAlone || vote !== undefined || messagesAfterPersist.length > 0) return false;
-    if (this.#persisting > 0 || this.#persisted.length > 0 || this.#context.storage.appendAtOnce?.(entries) !== true)
-      return false;
+    const { state, storage } = this.#context;
+    // Nothing that is durable already may wait behind this sync. Callers could not read shared memory either.
+    if (this.#persisting > 0 || this.#persisted.length > 0 || state.appliedIndex < raft.commitIndex) return false;
+    if ((state.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + LEASE_MS_MIN) return false;
+    if (storage.appendAtOnce?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
     raft.onPersisted({ index, term });
+    this.#warnOfSlowSync();
     return true;
   }
 
@@ -137,6 +151,7 @@ export class RaftOutput implements TurnPart {
       () => {
         this.#persisting--;
         this.#began.shift();
+        this.#warnOfSlowSync();
         this.#persisted.push({ vote, last: last === undefined ? undefined : { index: last.index, term: last.term }, messages });
         if (this.#persisting === 0 && this.#heldMessages.length > 0) {
           this.#persisted.push({ vote: undefined, last: undefined, messages: this.#heldMessages });
@@ -148,6 +163,15 @@ export class RaftOutput implements TurnPart {
       // node can promise nothing any more.
       (error: unknown) => this.#context.fail(asEngineError(error)),
     );
+  }
+
+  /** Warns once of each sync that was slow, also if several writes have shared it. */
+  #warnOfSlowSync(): void {
+    const { syncMs } = this.#context.storage;
+    if (syncMs < SLOW_SYNC_MS || syncMs === this.#warnedOfMs) return;
+    this.#warnedOfMs = syncMs;
+    const fields = { syncMs: Math.round(syncMs) };
+    this.#context.post({ kind: "log", level: "warn", message: "a sync of the log was slow", fields });
   }
 
   #send(message: Message): void {

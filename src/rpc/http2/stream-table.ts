@@ -3,7 +3,8 @@
  *
  * A Map would keep closed streams alive. V8 gives it a new table whenever many entries have come
  * and gone, and each old table points to the next one. Once one of them is in the old generation,
- * the small collections must keep them all. A server then promoted 480 bytes for each call.
+ * collections of the young generation must keep all later tables and their streams. With a Map, each
+ * call moved 480 bytes to the old generation.
  */
 import type { Stream } from "./stream.ts";
 
@@ -13,7 +14,7 @@ const BUCKETS_LOG2_MIN = 2;
 
 const bucketsOf = (log2: number): (Stream | undefined)[] => Array.from({ length: 1 << log2 }, () => undefined);
 
-/** A hash table whose chains go through the streams. It has at most two buckets for each stream that was open at once. */
+/** A hash table whose chains go through the streams. It doubles when it is full, and never shrinks. */
 export class StreamTable {
   size = 0;
   #log2 = BUCKETS_LOG2_MIN;

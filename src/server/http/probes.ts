@@ -52,6 +52,7 @@ async function unhealthy(backend: Backend, isLocal: boolean, excluded: readonly 
 function linearizableRead(backend: Backend): Promise<string | undefined> {
   return new Promise((resolve) => {
     try {
+      if (backend.peek(PROBE_KEY, "linearizable", backend.revision()) !== "retry") return resolve(undefined);
       backend.read(PROBE_KEY, "linearizable", {
         take: () => resolve(undefined),
         reject: (error) => resolve(error.message),

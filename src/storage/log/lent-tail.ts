@@ -1,10 +1,10 @@
 /**
- * Lets a node append to its log in its own thread. A write then wakes neither the disk thread nor,
- * afterwards, the node's thread again, which is a third of its time on a quick disk. The price is
- * that the node does nothing else during the sync. So only a member without other members asks for
- * this, and only a disk that has been quick is used in this way.
+ * Lets a node append to its log in its own thread. This saves two wakings of threads, which are a
+ * quarter of a write's time on a quick disk. The price is that the node does nothing else during the
+ * sync. So only a member without other members asks for this, and only while its disk is quick.
  *
- * The log stays with the disk thread, which lends only the prepared space behind the last group:
+ * The log stays with the disk thread. That lends only the prepared space behind the last group,
+ * which is the records of one sync:
  *
  *   1. The node sends a "tail" request behind an append. The answer says where the next group goes.
  *   2. The node writes and syncs groups there, through a descriptor of its own.
@@ -34,7 +34,7 @@ export interface LogTail {
 export interface TailReport {
   /** The length of the groups that were written and synced, in whole sectors. */
   readonly bytes: number;
-  /** The file call that has failed for the group behind them. */
+  /** The call that has failed while the next group was written. */
   readonly failure?: Pick<FileError, "operation" | "path" | "errno"> | undefined;
 }
 
@@ -54,9 +54,9 @@ type SendReport = (report: TailReport, onAnswer: (tail: LogTail | undefined) => 
 const GROUP_BYTES_MAX = 32 << 10;
 /** A report is sent after this many bytes. The disk thread reads 256 short groups in a millisecond. */
 const REPORT_BYTES = 128 << 10;
-/** A disk is quick while the mean of its last syncs is below this. Beside a longer sync, two wakings hardly count. */
+/** A disk is quick while the mean of its last syncs is below this. If syncs take longer, two wakings hardly count. */
 const QUICK_MS = 1;
-/** Each sync has this share in the mean. A disk is first taken to need 2 ms, so it must prove itself with a dozen syncs. */
+/** Each sync has this share in the mean. A disk is first taken to need 2 ms, so it must prove itself with eleven syncs or more. */
 const NEWEST_SHARE = 1 / 16;
 /** After a sync that took longer than STALL_MS, the disk thread makes all syncs for SHY_MS. */
 const STALL_MS = 50;
@@ -104,13 +104,13 @@ export class LentTail {
     return this.#host.now() >= this.#shyUntil && this.#host.refuses?.() !== true;
   }
 
-  /** Asks for the space. No request but one append may be with the disk. */
+  /** Asks for the space. At most one request may be under way, and it must be an append. */
   borrow(): void {
     this.#report(undefined);
   }
 
   /**
-   * Writes and syncs entries whose records suit. Returns false if they are not durable. Then they
+   * Writes and syncs entries for which suits() is true. Returns false if they are not durable. Then they
    * must be sent to the disk thread, which also deals with a failure.
    */
   write(entries: readonly Entry[], recordBytes: number): boolean {

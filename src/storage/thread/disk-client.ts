@@ -1,7 +1,7 @@
 /**
  * The Storage of a node. It sends requests through a DiskPort and matches the answers to them. It
- * gathers appends, and remembers what the log holds. It has no file system, clock or thread of
- * its own, so that the simulator can run it unchanged.
+ * gathers appends, and remembers what the log holds. It has no thread, and writes the lent tail
+ * through the file system and the clock that it is given. So the simulator runs it unchanged.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";

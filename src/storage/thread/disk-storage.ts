@@ -21,8 +21,8 @@ export interface DiskStorageOptions {
    */
   readonly waitForDirMs?: number | undefined;
   /**
-   * With "worker" a thread of its own makes the file calls. With "inline" the caller's thread makes
-   * them, so that each sync blocks it.
+   * With "worker" a thread of its own makes the file calls, except those of appendAtOnce(). With
+   * "inline" the caller's thread makes them all, so that each sync blocks it.
    */
   readonly thread: "worker" | "inline";
   /** The place of the disk thread's module. Bundled programs need it. */

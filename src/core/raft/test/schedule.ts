@@ -87,7 +87,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
   const cluster = new TestCluster({
     letters: LETTERS,
     configuration: configurationOfLetters({ voters }),
-    timing: { ...TIMING, spareDelayMs: seed % 2 === 0 ? 0 : 20 },
+    timing: { ...TIMING, batchDelayMs: seed % 2 === 0 ? 0 : 20 },
     limits: {
       entriesInMemoryBytesMax: 400,
       inflightMessagesMax: 4,
