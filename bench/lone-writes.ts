@@ -20,7 +20,8 @@ if (against !== undefined) homes.set("before", homeFor(against, directoryPrefix)
 
 const SLICE = { operation: "put", clients: 1, keys: 1_000, seconds: 0.2 } as const;
 /** V8 needs this long to compile the code of one node. */
-const WARM_SECONDS = quick === true ? 2 : 4;
+const WARM_SECONDS = quick === true ? 3 : 4;
+const SLICES = 21;
 
 type Slices = Map<string, Measured[]>;
 
@@ -28,12 +29,12 @@ async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
   const slices: Slices = new Map([...homes.keys()].map((name) => [name, []]));
   for (let start = 0; start < (quick === true ? 1 : 3); start += 1) {
     const sides = [];
-    for (const [name, home] of homes) {
-      const cluster = await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home });
-      await measure(cluster.nodes, { ...SLICE, seconds: WARM_SECONDS * nodes });
-      sides.push({ name, cluster });
-    }
-    for (let slice = 0; slice < 9; slice += 1) {
+    for (const [name, home] of homes)
+      sides.push({ name, cluster: await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }) });
+    // The sides also warm up in turns. One that had been idle for long would collect garbage while it is measured.
+    for (let second = 0; second < WARM_SECONDS * nodes; second += 1)
+      for (const { cluster } of sides) await measure(cluster.nodes, { ...SLICE, seconds: 1 });
+    for (let slice = 0; slice < SLICES; slice += 1) {
       for (const { name, cluster } of slice % 2 === 0 ? sides : sides.toReversed()) {
         const measured = await measure(cluster.nodes, SLICE);
         if (measured.failures > 0) throw new Error(`${measured.failures} writes of ${name} have failed`);

@@ -1,4 +1,5 @@
 /** The table of `npm run bench:etcd`, and the turns in which its figures are measured. */
+import { readFileSync } from "node:fs";
 import type { Side } from "./etcd-peer.ts";
 
 /** The figure of each round for each side that was measured. */
@@ -47,11 +48,26 @@ export function figure(value: number): string {
   return value >= 100 ? Math.round(value).toLocaleString("en-US") : value.toPrecision(3);
 }
 
+/**
+ * Returns a function that tells which share of the processors' time the host of a virtual machine
+ * has given to others since its last call. Above a few percent, a waking of a thread takes milliseconds.
+ */
+export function stolenShare(): () => number {
+  const read = (): readonly number[] => readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
+  let before = read();
+  return () => {
+    const now = read();
+    const passed = now.map((ticks, at) => ticks - before[at]!);
+    before = now;
+    return passed[7]! / passed.reduce((sum, ticks) => sum + ticks, 1);
+  };
+}
+
 export const TABLE_HEAD =
-  "| | etcd | before | this | judged: before | judged: this (range) | goal |\n| --- | --- | --- | --- | --- | --- | --- |";
+  "| | etcd | before | this | judged: before | judged: this (range) | goal | stolen |\n| --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /** Returns a row of a table in Markdown. A ratio is the median of the ratios of the rounds. */
-export function rowOf({ name, against, most, least }: Heading, rounds: Rounds): string {
+export function rowOf({ name, against, most, least }: Heading, rounds: Rounds, stolen: number): string {
   const judged = (side: Side["name"]): readonly number[] =>
     (rounds[side] ?? []).map((value, round) =>
       against === undefined ? value : value / (rounds[against]?.[round] ?? Number.NaN),
@@ -69,6 +85,7 @@ export function rowOf({ name, against, most, least }: Heading, rounds: Rounds): 
       ? ""
       : `${figure(ours)} (${figure(Math.min(...judged("this")))} to ${figure(Math.max(...judged("this")))})`,
     bound === undefined ? "" : `${goal}, ${verdict}`,
+    `${Math.round(stolen * 100)} %`,
   ];
   return `| ${cells.join(" | ")} |`;
 }

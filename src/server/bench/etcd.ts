@@ -13,7 +13,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { syncTimeMs } from "../../cli/serving/disk-pace.ts";
-import { median, rowOf, TABLE_HEAD, type Comparison, type Heading, type Rounds } from "./comparison.ts";
+import { median, rowOf, stolenShare, TABLE_HEAD, type Comparison, type Heading, type Rounds } from "./comparison.ts";
 import { canRun, findEtcd, sideOfBuild, versionOf, type Side } from "./etcd-peer.ts";
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
@@ -45,14 +45,18 @@ function measureEmbedded({ directory, report }: Comparison): void {
 async function compare(directory: string, etcd: Side): Promise<void> {
   const builds = [...(against === undefined ? [] : [sideOfBuild("before", against)]), sideOfBuild("this", root)];
   const results: unknown[] = [];
+  const takeStolen = stolenShare();
+  let stolen = { share: 0, atMs: 0 };
   const comparison: Comparison = {
     sides: [etcd, ...builds],
     directory,
     quick,
     wants: (row) => wanted.includes(row),
     report: (heading, rounds) => {
-      results.push({ ...heading, rounds });
-      print(rowOf(heading, rounds));
+      // Rows that are reported together were measured together.
+      if (performance.now() > stolen.atMs + 100) stolen = { share: takeStolen(), atMs: performance.now() };
+      results.push({ ...heading, rounds, stolen: stolen.share });
+      print(rowOf(heading, rounds, stolen.share));
       if (flags.json !== undefined) writeFileSync(flags.json, JSON.stringify(results, undefined, 2));
     },
   };

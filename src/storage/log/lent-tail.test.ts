@@ -149,7 +149,7 @@ test("the disk thread writes what is long, and everything on a disk that is slow
   assert.equal(await writer.write(4), 3, "three syncs of 5 ms lift the mean above 1 ms");
   writer.stepMs = 0;
   await writer.write(20);
-  writer.stepMs = 60;
+  writer.stepMs = 300;
   assert.equal(await writer.write(1), 1);
   writer.stepMs = 0;
   assert.equal(await writer.write(100), 0);

@@ -58,8 +58,10 @@ const REPORT_BYTES = 128 << 10;
 const QUICK_MS = 1;
 /** Each sync has this share in the mean. A disk is first taken to need 2 ms, so it must prove itself with eleven syncs or more. */
 const NEWEST_SHARE = 1 / 16;
+/** A longer sync counts as this long in the mean. A thread that lost its processor once says little about the disk. */
+const COUNTED_MS_MAX = 4;
 /** After a sync that took longer than STALL_MS, the disk thread makes all syncs for SHY_MS. */
-const STALL_MS = 50;
+const STALL_MS = 250;
 const SHY_MS = 60_000;
 
 interface Loan {
@@ -94,7 +96,7 @@ export class LentTail {
 
   /** Notes how long a sync of the log took, in whichever thread. */
   onSync(ms: number): void {
-    this.#meanMs += (ms - this.#meanMs) * NEWEST_SHARE;
+    this.#meanMs += (Math.min(ms, COUNTED_MS_MAX) - this.#meanMs) * NEWEST_SHARE;
     if (ms > STALL_MS) this.#beShy();
   }
 
