@@ -9,6 +9,7 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
+import { serve } from "d-engine/server";
 
 /** Opens an engine, and lets its disk prove that it is quick. */
 async function openQuick(context: TestContext): Promise<{ engine: Engine; fault: (order: string) => string; logged: string[] }> {
@@ -42,6 +43,23 @@ test("single keys are read during a sync that stalls, and everything is read dur
     await writing;
   }
   assert.equal(logged.filter((message) => message === "a sync of the log was slow").length, 2);
+});
+
+test("the probes are answered during a sync that stalls", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  const server = await serve(engine, { listen: "127.0.0.1:0" });
+  try {
+    const probe = async (name: string): Promise<number> => (await fetch(`http://${server.addresses[0]}/${name}`)).status;
+    const probeAll = (): Promise<number[]> => Promise.all(["readyz", "livez", "health"].map(probe));
+    assert.deepEqual(await probeAll(), [200, 200, 200]);
+    const order = fault("stall 1500");
+    const writing = engine.put("a", "2").then(() => "written");
+    while (existsSync(order)) await sleep(5);
+    assert.deepEqual(await Promise.race([writing, probeAll()]), [200, 200, 200]);
+    await writing;
+  } finally {
+    await server.close();
+  }
 });
 
 test("a lease that is renewed in time outlives a stall that is longer than its time to live", async (context) => {

@@ -19,6 +19,7 @@ import { optimiseLate, postponeBound } from "./v8-tuning.ts";
  * then the cache has the functions that a start and the first calls need.
  */
 const WRITE_AFTER_MS = 2_000;
+/** A write that V8's settings prevent is tried again this often, for about a minute. */
 const FURTHER_ATTEMPTS = 30;
 /** Under this name the threads inherit the places, because they get no environment variables. */
 const PLACES = "d-engine: code cache";
@@ -44,7 +45,7 @@ export function runPreparedScript(dist: string, name: string): void {
   if (directories.length > 0 && (cachedData === undefined || script.cachedDataRejected === true)) writeLater(cache, script);
   const moduleUrl = pathToFileURL(path.join(dist, "index.js")).href;
   (script.runInThisContext() as ScriptFunction)(createRequire(filename), moduleUrl, importModule);
-  // The disk's thread starts last, and is about to read the data. The program ends this when the engine is open.
+  // The disk's thread starts last, and is about to read the data. serving.ts resets the setting when the engine is open.
   if (name === "disk-worker") optimiseLate(true);
 }
 

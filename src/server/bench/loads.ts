@@ -12,7 +12,7 @@ import { runH2load, type Load, type LoadAnswer } from "./h2load.ts";
 
 const KEY = "bench/key";
 const WATCHERS = 1_000;
-/** The windows of etcd's own client grow to this size, and h2load has it too. Small ones would measure the client. */
+/** The windows of etcd's own client grow to 16 MiB. With small windows, the benchmark would measure its client. */
 const WIDE_WINDOWS = { streamWindowBytes: 1 << 24, connectionWindowBytes: 1 << 24 };
 
 type Calls = Omit<Load, "port" | "seconds">;

@@ -3,8 +3,8 @@
  * quarter of a write's time on a quick disk. The price is that the node does nothing else during the
  * sync. So only a member without other members asks for this, and only while its disk is quick.
  *
- * The log stays with the disk thread. That lends only the prepared space behind the last group,
- * which is the records of one sync:
+ * A group holds the records of one sync. The disk thread keeps the log, and lends only the prepared
+ * space behind the last group:
  *
  *   1. The node sends a "tail" request behind an append. The answer says where the next group goes.
  *   2. The node writes and syncs groups there, through a descriptor of its own.
@@ -16,7 +16,7 @@
  */
 import type { Entry } from "../../core/raft/entry.ts";
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
-import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, RECORD_ENTRY, roundUpToSector, sealGroup } from "./log-format.ts";
+import { GROUP_HEADER_BYTES, RECORD_ENTRY, roundUpToSector, sealGroup, writeRecordHeader } from "./log-format.ts";
 import { checkThere } from "./segment.ts";
 
 /** The space that is lent: from `offset` up to `end` in the segment that is in use. */
@@ -56,13 +56,13 @@ const GROUP_BYTES_MAX = 32 << 10;
 const REPORT_BYTES = 128 << 10;
 /** A disk is quick while the mean of its last syncs is below this. If syncs take longer, two wakings hardly count. */
 const QUICK_MS = 1;
-/** Each sync has this share in the mean. A disk is first taken to need 2 ms, so it must prove itself with eleven syncs or more. */
+/** Each sync has this share in the mean. The mean begins at 2 ms, so a disk needs at least eleven syncs to count as quick. */
 const NEWEST_SHARE = 1 / 16;
 /** A longer sync counts as this long in the mean. A thread that lost its processor once says little about the disk. */
 const COUNTED_MS_MAX = 4;
-/** After a sync that took longer than STALL_MS, the disk thread makes all syncs for SHY_MS. */
+/** After a sync that took longer than STALL_MS, the disk thread makes all syncs for BACKOFF_MS. */
 const STALL_MS = 250;
-const SHY_MS = 60_000;
+const BACKOFF_MS = 60_000;
 
 interface Loan {
   readonly tail: LogTail;
@@ -87,7 +87,7 @@ export class LentTail {
   /** Counts the ends of loans. An answer to a report from before the last end lends nothing. */
   #ends = 0;
   #meanMs = 2 * QUICK_MS;
-  #shyUntil = Number.NEGATIVE_INFINITY;
+  #backoffUntil = Number.NEGATIVE_INFINITY;
 
   constructor(host: TailHost, send: SendReport) {
     this.#host = host;
@@ -97,13 +97,13 @@ export class LentTail {
   /** Notes how long a sync of the log took, in whichever thread. */
   onSync(ms: number): void {
     this.#meanMs += (Math.min(ms, COUNTED_MS_MAX) - this.#meanMs) * NEWEST_SHARE;
-    if (ms > STALL_MS) this.#beShy();
+    if (ms > STALL_MS) this.#backOff();
   }
 
   /** Tells whether records of this length are better written here than in the disk thread. */
   suits(recordBytes: number): boolean {
     if (GROUP_HEADER_BYTES + recordBytes > GROUP_BYTES_MAX || this.#meanMs >= QUICK_MS) return false;
-    return this.#host.now() >= this.#shyUntil && this.#host.refuses?.() !== true;
+    return this.#host.now() >= this.#backoffUntil && this.#host.refuses?.() !== true;
   }
 
   /** Asks for the space. At most one request may be under way, and it must be an append. */
@@ -130,7 +130,7 @@ export class LentTail {
     } catch (error) {
       if (!FileError.is(error)) throw error;
       const { operation, path, errno } = error;
-      this.#beShy();
+      this.#backOff();
       // If the file could not be opened, for example for lack of descriptors, nothing is harmed.
       this.end(loan.file === undefined ? undefined : { operation, path, errno });
       return false;
@@ -159,17 +159,16 @@ export class LentTail {
     }
   }
 
-  #beShy(): void {
-    this.#shyUntil = this.#host.now() + SHY_MS;
+  #backOff(): void {
+    this.#backoffUntil = this.#host.now() + BACKOFF_MS;
   }
 
   #seal({ tail, offset, groupNumber }: Loan, entries: readonly Entry[]): Uint8Array {
     let at = GROUP_HEADER_BYTES;
     for (const { record } of entries) {
-      this.#view.setUint32(at, record.byteLength, true);
-      this.#view.setUint32(at + 4, RECORD_ENTRY, true);
-      this.#buffer.set(record, at + LOG_RECORD_HEADER_BYTES);
-      at += LOG_RECORD_HEADER_BYTES + record.byteLength;
+      at = writeRecordHeader(this.#view, at, { kind: RECORD_ENTRY, bytes: record.byteLength });
+      this.#buffer.set(record, at);
+      at += record.byteLength;
     }
     const group = this.#buffer.subarray(0, at);
     sealGroup({ place: { segment: tail.segment, nonce: tail.nonce, offset }, kind: "data", number: groupNumber + 1 }, [group]);

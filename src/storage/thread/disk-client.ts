@@ -39,7 +39,7 @@ export interface OpenStorageOptions {
    * append() rejects with OVERLOADED. Default 256 MiB.
    */
   readonly gatheredBytesMax?: number;
-  /** Without it, appendAtOnce() never writes. */
+  /** Gives appendAtOnce() its file system and its clock. If this option is missing, that method always returns false. */
   readonly tailHost?: TailHost | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }
