@@ -7,7 +7,7 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
 
@@ -83,6 +83,19 @@ test("a sync that fails stops the member, and its write is not acknowledged", as
   await assert.rejects(engine.put("a", "2"), (error) => EngineError.is(error) && error.mayHaveApplied);
   assert.ok(engine.state.kind === "failed" && engine.state.error.code === "DISK_FAILED");
   await assert.rejects(engine.get("a"), (error) => EngineError.is(error, "UNAVAILABLE"));
+});
+
+test("nothing is read from shared memory after the node's thread has crashed", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  const order = fault("crash 0");
+  const writing = engine.put("a", "2").catch(() => {}); // The answer may leave before the crash.
+  await setImmediate();
+  // This thread is blocked, so it does not hear of the crash. Another process could open the directory meanwhile.
+  const pause = new Int32Array(new SharedArrayBuffer(4));
+  while (existsSync(order)) Atomics.wait(pause, 0, 0, 5);
+  Atomics.wait(pause, 0, 0, 1_000);
+  await assert.rejects(engine.get("a"), { code: "UNAVAILABLE" });
+  await writing;
 });
 
 test("a read does not overtake a watch that was opened before it", async (context) => {

@@ -799,6 +799,7 @@ export class Node {
   kill(): void {
     if (this.#phase === "closed") return;
     this.#phase = "closed";
+    this.#publish();
     this.#stopParts();
     this.#timer.cancel();
     this.#storage.close().catch(() => {}); // Nobody is left who could be told of an error.

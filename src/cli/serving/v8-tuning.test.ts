@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 
 /** Runs a program that keeps a few objects alive at each collection, as a server does. Returns its young generation in MiB. */
-function youngMiB(start: string): number {
+function youngMiB(start: string, ...flags: readonly string[]): number {
   const program = `
     import { cachedDataVersionTag, getHeapSpaceStatistics } from "node:v8";
     import { boundYoungGeneration, optimiseLate, postponeBound } from ${JSON.stringify(import.meta.resolve("./v8-tuning.js"))};
@@ -20,7 +20,7 @@ function youngMiB(start: string): number {
       await new Promise(setImmediate);
     }
     console.log(getHeapSpaceStatistics().find(({ space_name }) => space_name === "new_space").space_size / 2 ** 20);`;
-  const { stdout, stderr } = spawnSync(process.execPath, ["--input-type=module", "-e", program], { encoding: "utf8" });
+  const { stdout, stderr } = spawnSync(process.execPath, [...flags, "--input-type=module", "-e", program], { encoding: "utf8" });
   assert.equal(stderr, "", "this V8 knows the settings");
   return Number(stdout);
 }
@@ -29,4 +29,8 @@ test("the young generation stays small, and cached code is good again after an o
   const unbound = youngMiB("");
   assert.ok(youngMiB("boundYoungGeneration();") <= unbound / 2);
   assert.ok(youngMiB("postponeBound(1); boundYoungGeneration();") > unbound / 2);
+});
+
+test("a budget that the operator has chosen stays", { skip: !process.versions.v8.startsWith("11.") }, () => {
+  youngMiB("", "--interrupt-budget=5000");
 });

@@ -15,14 +15,18 @@ const V8_MAJOR = Number.parseInt(process.versions.v8, 10);
 /** By default, V8 11 considers optimising a function each time it has run this many bytes of its code. */
 const BUDGET_BYTES = 67_584;
 const OPENING_BUDGET_BYTES = 1_000_000;
+/** Other threads do not see the flags of Node.js. So they inherit under this name whether a budget is among them. */
+const CHOSEN = "d-engine: the operator has chosen a budget";
+if (process.execArgv.some((flag) => /^--interrupt[-_]budget=/.test(flag))) setEnvironmentData(CHOSEN, true);
 
 /**
  * Makes V8 optimise only the functions that run for long. An opening calls many functions some
  * thousand times and then never again, and compiling them took a quarter of a restart. With
- * later versions of V8 this does nothing.
+ * later versions of V8 this does nothing, and neither if the operator has chosen a budget.
  */
 export function optimiseLate(isLate: boolean): void {
-  if (V8_MAJOR === 11) setFlagsFromString(`--interrupt-budget=${isLate ? OPENING_BUDGET_BYTES : BUDGET_BYTES}`);
+  if (V8_MAJOR === 11 && getEnvironmentData(CHOSEN) !== true)
+    setFlagsFromString(`--interrupt-budget=${isLate ? OPENING_BUDGET_BYTES : BUDGET_BYTES}`);
 }
 
 /** V8 would let the young generation of the first thread reach 32 MiB on any server that has run for a while. */

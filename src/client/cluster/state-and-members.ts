@@ -78,11 +78,10 @@ export class EngineStatus {
     this.#isLossTold = status.state.kind === "noQuorum" && (isLost || this.#isLossTold);
     if (before.leader !== status.leader || (status.leader !== undefined && before.term !== status.term)) {
       this.leader.set(leaderOf(status));
-      this.log("info", status.leader === undefined ? "no leader" : "leader", {
-        term: status.term,
-        leader: status.leader ?? "",
-        self: status.leader === status.memberId,
-      });
+      const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
+      // A node that has stopped knows no leader, but the cluster may well have one.
+      const hasStopped = status.state.kind === "closed" || status.state.kind === "failed";
+      if (!hasStopped) this.log("info", status.leader === undefined ? "no leader" : "leader", fields);
     }
     if (before.members.index > 0 && before.members.featureLevel < status.members.featureLevel)
       this.log("info", "the feature level has risen", { featureLevel: status.members.featureLevel });

@@ -151,13 +151,12 @@ export class ConfigurationHistory {
    * and one for the base.
    */
   #held: NamedConfiguration[];
+  /** The configuration in force. It is a field, because a turn reads it about thirty times. Only this class sets it. */
+  latest: Configuration;
 
   constructor(base: NamedConfiguration) {
     this.#held = [base];
-  }
-
-  get latest(): Configuration {
-    return (this.#held[this.#held.length - 1] as NamedConfiguration).configuration;
+    this.latest = base.configuration;
   }
 
   /** The index of the configuration in force. */
@@ -173,6 +172,7 @@ export class ConfigurationHistory {
   append(index: number, configuration: Configuration): void {
     assert(index > this.latestIndex, "configurations are appended in order");
     this.#held.push({ index, configuration });
+    this.latest = configuration;
   }
 
   /**
@@ -181,6 +181,7 @@ export class ConfigurationHistory {
    */
   truncate(from: number): void {
     while (this.#held.length > 1 && this.latestIndex >= from) this.#held.pop();
+    this.latest = this.at(from);
     assert(this.latestIndex < from, "the base configuration is never truncated");
   }
 
@@ -205,6 +206,7 @@ export class ConfigurationHistory {
 
   reset(base: NamedConfiguration): void {
     this.#held = [base];
+    this.latest = base.configuration;
   }
 }
 

@@ -136,7 +136,7 @@ export class Raft {
 
   /** The configuration in force: the latest in the log, committed or not. */
   get configuration(): Configuration {
-    return this.#state.configuration;
+    return this.#state.configurations.latest;
   }
 
   get configurationIndex(): number {
@@ -455,6 +455,18 @@ export class Raft {
     state.log.onPersisted(persisted);
     state.settle();
     advanceCommit(state);
+  }
+
+  /**
+   * Tells whether onPersisted() should be called at once. If not, it would commit nothing and
+   * concerns no committed entry, so it may wait for the next turn.
+   */
+  get awaitsDisk(): boolean {
+    const { role, commitIndex, log, progress, configuration, id } = this.#state;
+    if (commitIndex > log.persistedIndex) return true;
+    if (role !== "leader") return false;
+    for (const { matchIndex } of progress.values()) if (matchIndex > commitIndex) return true;
+    return isSoleVoter(configuration, id);
   }
 
   /** Notes that the vote of a Ready is on disk. Only then does a candidate count its own vote. */

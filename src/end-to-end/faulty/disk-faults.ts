@@ -6,6 +6,7 @@
  *   slow MS      each sync takes this much longer
  *   full 0       no file can grow
  *   failing 0    each sync fails
+ *   crash 0      the thread that makes the next sync ends with an uncaught error, and removes the file
  *
  * Each thread has its own `node:fs`. So both threads that write to the log call this.
  */
@@ -27,6 +28,10 @@ function fault(order: string): readonly [kind: string, ms: number] {
 
 const failure = (code: string): Error => Object.assign(new Error(`${code}: the test has ordered this`), { code });
 
+function crash(): never {
+  throw failure("CRASH");
+}
+
 function refuseGrowth(order: string, file: number, bytes: number): void {
   if (fault(order)[0] === "full" && bytes > fstatSync(file).size) throw failure("ENOSPC");
 }
@@ -35,7 +40,8 @@ export function addDiskFaults(directory: string): void {
   const order = `${directory}.fault`;
   fs.fdatasyncSync = (file) => {
     const [kind, ms] = fault(order);
-    if (kind === "stall") rmSync(order, { force: true });
+    if (kind === "stall" || kind === "crash") rmSync(order, { force: true });
+    if (kind === "crash") process.nextTick(crash);
     if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, ms);
     if (kind === "failing") throw failure("EIO");
     fdatasyncSync(file);

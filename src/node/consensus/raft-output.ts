@@ -33,11 +33,10 @@ const SLOW_SYNC_MS = 1_000;
  */
 const LEASE_MS_MIN = 5_000;
 
-/** A log write that is on disk. */
+/** A log write of which Raft is told when it is on disk. */
 interface Persisted {
   readonly vote: Vote | undefined;
   readonly last: { readonly index: number; readonly term: number } | undefined;
-  readonly messages: readonly Message[];
 }
 
 export class RaftOutput implements TurnPart {
@@ -73,16 +72,12 @@ export class RaftOutput implements TurnPart {
     return this.#began[0] ?? Number.POSITIVE_INFINITY;
   }
 
-  /**
-   * Tells Raft which log writes have reached the disk since the last turn. Sends the messages that
-   * waited for them.
-   */
+  /** Tells Raft which log writes have reached the disk since the last turn. */
   settle(raft: Raft): void {
     if (this.#persisted.length === 0) return;
-    for (const { vote, last, messages } of this.#persisted.splice(0)) {
+    for (const { vote, last } of this.#persisted.splice(0)) {
       if (vote !== undefined) raft.onVotePersisted(vote);
       if (last !== undefined) raft.onPersisted(last);
-      for (const message of messages) this.#send(message);
     }
   }
 
@@ -144,25 +139,34 @@ export class RaftOutput implements TurnPart {
     // the disk no sooner than they do.
     const messages = this.#heldMessages.length === 0 ? messagesAfterPersist : [...this.#heldMessages, ...messagesAfterPersist];
     this.#heldMessages = [];
-    const last = entries.at(-1);
+    const entry = entries.at(-1);
+    const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
     this.#persisting++;
     this.#began.push(now);
     this.#context.storage.append({ vote, entries }).then(
-      () => {
-        this.#persisting--;
-        this.#began.shift();
-        this.#warnOfSlowSync();
-        this.#persisted.push({ vote, last: last === undefined ? undefined : { index: last.index, term: last.term }, messages });
-        if (this.#persisting === 0 && this.#heldMessages.length > 0) {
-          this.#persisted.push({ vote: undefined, last: undefined, messages: this.#heldMessages });
-          this.#heldMessages = [];
-        }
-        this.#context.wake();
-      },
+      () => this.#onPersisted({ vote, last }, messages),
       // Raft believes that these entries are on their way to the disk, and they are not. So this
       // node can promise nothing any more.
       (error: unknown) => this.#context.fail(asEngineError(error)),
     );
+  }
+
+  /**
+   * Sends the messages that waited for a write. A turn follows only if something else waits for the
+   * disk. So an append usually costs a follower one turn instead of two.
+   */
+  #onPersisted(persisted: Persisted, messages: readonly Message[]): void {
+    this.#persisting--;
+    this.#began.shift();
+    this.#persisted.push(persisted);
+    try {
+      for (const message of messages) this.#send(message);
+      if (this.#persisting === 0) for (const message of this.#heldMessages.splice(0)) this.#send(message);
+    } catch (error) {
+      return this.#context.fail(asEngineError(error));
+    }
+    this.#warnOfSlowSync();
+    if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#context.wake();
   }
 
   /** Warns once of each sync that was slow, also if several writes have shared it. */
@@ -172,6 +176,7 @@ export class RaftOutput implements TurnPart {
     this.#warnedOfMs = syncMs;
     const fields = { syncMs: Math.round(syncMs) };
     this.#context.post({ kind: "log", level: "warn", message: "a sync of the log was slow", fields });
+    this.#context.wake();
   }
 
   #send(message: Message): void {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createMailboxMemory, Mailbox, MAILBOX_BYTES_MAX } from "./mailbox.ts";
+import { MessageChannel } from "node:worker_threads";
+import { createMailboxMemory, Mailbox, MAILBOX_BYTES_MAX, MAILBOX_FILLED, writeReceiver } from "./mailbox.ts";
 
 function ends(): readonly [sender: Mailbox, receiver: Mailbox] {
   const memory = createMailboxMemory();
@@ -38,4 +39,28 @@ test("the answer to a write comes back as it was put", () => {
   assert.equal(sender.putAnswer([answer, { kind: "closed" }]), false);
   assert.equal(sender.putAnswer([answer]), true);
   assert.deepEqual(receiver.takeAnswer(), [answer]);
+});
+
+test("writes that arrive during each turn do not keep the event loop from other work", async (context) => {
+  const [sender, receiver] = ends();
+  const { port1, port2 } = new MessageChannel();
+  context.after(() => port1.close());
+  let turns = 0;
+  // Another writer's call comes while the node syncs.
+  const turn = (): void => {
+    turns++;
+    if (sender.putWrite([write])) port1.postMessage(MAILBOX_FILLED, []);
+  };
+  const receiveWrite = writeReceiver({ receiveAtOnce: turn, receive: () => {} }, receiver);
+  await new Promise((resolve) => {
+    port2.on("message", () => {
+      receiveWrite();
+      setImmediate(resolve);
+    });
+    turn();
+  });
+  assert.equal(turns, 2, "only the first write has got a turn at once");
+  turn();
+  receiveWrite();
+  assert.equal(turns, 4, "a write that travels alone gets one again");
 });

@@ -8,6 +8,7 @@
  */
 import type { FromNode, ToNode } from "../context/boundary.ts";
 import type { Call } from "../context/call-table.ts";
+import type { Node } from "../node.ts";
 
 /** The message that says that the mailbox has its content. */
 export const MAILBOX_FILLED = 0;
@@ -33,6 +34,11 @@ export class Mailbox {
     this.#isFull = new Int32Array(memory, 0, 1);
     this.#numbers = new Float64Array(memory, 8, NUMBERS);
     this.#bytes = new Uint8Array(memory, BYTES_AT);
+  }
+
+  /** Tells whether a content waits for the receiver. */
+  get isFull(): boolean {
+    return Atomics.load(this.#isFull, 0) !== 0;
   }
 
   /** Returns true if the mailbox has taken the messages. Then MAILBOX_FILLED must be posted. */
@@ -64,7 +70,7 @@ export class Mailbox {
   }
 
   #put(bytes: Uint8Array, call: number, commands: number, timeoutMs: number): boolean {
-    if (bytes.length > MAILBOX_BYTES_MAX || Atomics.load(this.#isFull, 0) !== 0) return false;
+    if (bytes.length > MAILBOX_BYTES_MAX || this.isFull) return false;
     const numbers = this.#numbers;
     numbers[0] = bytes.length;
     numbers[1] = call;
@@ -81,4 +87,18 @@ export class Mailbox {
     Atomics.store(this.#isFull, 0, 0);
     return bytes;
   }
+}
+
+/**
+ * Returns what takes a write from the mailbox. A write gets a turn at once, unless it has come during
+ * such a turn. Node.js delivers up to 1,000 messages of a port before it looks at anything else. So
+ * two writers could otherwise keep all other threads, the links and the disk waiting.
+ */
+export function writeReceiver(node: Pick<Node, "receive" | "receiveAtOnce">, writes: Mailbox): () => void {
+  let isFollowing = false;
+  return () => {
+    if (isFollowing) node.receive(writes.takeWrite());
+    else node.receiveAtOnce(writes.takeWrite());
+    isFollowing = writes.isFull;
+  };
 }

@@ -5,7 +5,7 @@
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { asEngineError, toWire } from "../../errors.ts";
 import { Attachments, type AttachmentPort } from "./attachments.ts";
-import { Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
+import { Mailbox, MAILBOX_FILLED, writeReceiver } from "./mailbox.ts";
 import type { FromNode, ToNode } from "../context/boundary.ts";
 import { bytesOfAnswer } from "../context/call-table.ts";
 import type { NodeOptions } from "../context/node-options.ts";
@@ -52,12 +52,14 @@ if (port !== null) {
     (opened) => {
       node = opened;
       answers = new Mailbox(mailboxes.answers);
-      const writes = new Mailbox(mailboxes.writes);
+      const receiveWrite = writeReceiver(opened, new Mailbox(mailboxes.writes));
       port.on("message", (message: readonly ToNode[] | AttachOrder | typeof MAILBOX_FILLED) => {
-        if (message === MAILBOX_FILLED) opened.receiveAtOnce(writes.takeWrite());
+        if (message === MAILBOX_FILLED) receiveWrite();
         else if ("attach" in message) attach(attachments, message.attach);
         else opened.receive(message);
       });
+      // A crash frees the directory. Other threads must not go on reading the shared memory.
+      process.once("uncaughtExceptionMonitor", () => opened.kill());
     },
     (error: unknown) => deliver([{ kind: "openFailed", error: toWire(asEngineError(error)) }, { kind: "closed" }]),
   );
