@@ -98,7 +98,7 @@ import { Snapshots } from "./stored/snapshots.ts";
 import { TurnTimer } from "./context/turn-timer.ts";
 
 /** While writes follow each other closely, a member that the quorum does not need lags by this much. */
-const BATCH_DELAY_MS = 4;
+const BATCH_DELAY_MS = 8;
 
 /** Serves a frame of another member. `now` is the node's clock in this turn. */
 type FrameHandler = (from: MemberId, bytes: Uint8Array, raft: Raft, now: number) => void;

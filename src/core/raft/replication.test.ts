@@ -92,3 +92,25 @@ test("a transfer of leadership does not wait for the delay", () => {
   cluster.settle();
   assert.equal(cluster.member("C").raft.role, "leader");
 });
+
+test("a leader awaits its own disk only once a follower has acknowledged, and a follower only for what is committed", () => {
+  const { cluster, leader } = writing("ABC");
+  const [b, c] = [cluster.member("B"), cluster.member("C")];
+  const deliver = (): void => {
+    while (cluster.deliverOne() !== undefined);
+  };
+  cluster.advance(BATCH_DELAY_MS);
+  cluster.settle();
+  leader.propose("x");
+  deliver();
+  assert.deepEqual([leader.raft.awaitsDisk, b.raft.awaitsDisk], [false, false]);
+  c.persist();
+  deliver();
+  assert.equal(leader.raft.awaitsDisk, true);
+  leader.persist();
+  assert.equal(leader.raft.awaitsDisk, false);
+  leader.advance(BATCH_DELAY_MS);
+  leader.propose("y");
+  deliver();
+  assert.equal(b.raft.awaitsDisk, true, "B has heard of the commit, and its store waits for its log");
+});

@@ -263,9 +263,18 @@ export class TestMember {
     for (const message of write.messages) this.cluster.post(message);
     if (write.vote !== undefined) this.raft.onVotePersisted(write.vote);
     const last = write.entries[write.entries.length - 1];
-    if (last !== undefined) this.raft.onPersisted({ index: last.index, term: last.term });
+    if (last !== undefined) this.#onPersisted(last);
     this.turn();
     return true;
+  }
+
+  /** A node takes no turn for a write that Raft does not await. So all tests check that such a turn would do nothing. */
+  #onPersisted({ index, term }: Entry): void {
+    const { raft } = this;
+    const mayWait = !raft.awaitsDisk && !raft.hasReady();
+    const { commitIndex } = raft;
+    raft.onPersisted({ index, term });
+    if (mayWait) assert(raft.commitIndex === commitIndex && !raft.hasReady(), "a write that is not awaited changes nothing");
   }
 
   step(message: Message): void {
