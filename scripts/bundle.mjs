@@ -54,7 +54,7 @@ const entries = {
 /** Bundles the compiled files. Returns a text with what is wrong, or undefined. */
 export function bundle(root) {
   // esbuild is loaded only here, because this module is read before anything is installed.
-  const { buildSync } = createRequire(import.meta.url)("esbuild");
+  const { buildSync, stop } = createRequire(import.meta.url)("esbuild");
   const common = {
     absWorkingDir: root,
     bundle: true,
@@ -101,6 +101,9 @@ export function bundle(root) {
     copyTypes(path.join(root, "dist"), path.join(root, "dist/commonjs/types"));
   } catch (error) {
     return String(error);
+  } finally {
+    // The process of esbuild has 160 MB, and would stay for as long as `npm start` runs.
+    void stop();
   }
   rmSync(path.join(root, "dist/.workers.tsbuildinfo"), { force: true });
   return undefined;

@@ -98,6 +98,13 @@ test("nothing is read from shared memory after the node's thread has crashed", a
   await writing;
 });
 
+test("the node goes on if other code in its thread handles an uncaught error", async (context) => {
+  const { engine, fault } = await openQuick(context);
+  fault("crash 1");
+  for (const value of ["2", "3"]) await engine.put("a", value);
+  assert.equal((await engine.get("a"))?.text(), "3");
+});
+
 test("a read does not overtake a watch that was opened before it", async (context) => {
   const { engine, fault } = await openQuick(context);
   const order = fault("stall 300");

@@ -68,6 +68,7 @@ test("connect() passes over dead and hung endpoints, and names each if none answ
   const endpoints = [await hungEndpoint(context), `127.0.0.1:${(await freePorts(1))[0]}`, await hungEndpoint(context)];
   const failed = { code: "UNAVAILABLE", details: { reason: "noEndpoint" }, message: /(?=.*ECONNREFUSED)(?=.*within 200 ms)/ };
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), failed);
+  await assert.rejects(connect(endpoints as never), { code: "INVALID_ARGUMENT", message: /endpoints: \[/ });
   const { address } = await startServed(context, {}, INLINE);
   const begun = performance.now();
   const client = await connected(context, {

@@ -75,6 +75,7 @@ const TIME_BOUNDS = { min: 10, max: TIMER_MS_MAX };
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveConnectOptions(given: ConnectOptions | string): ConnectSettings {
+  if (Array.isArray(given)) throw invalidArgument("options", "it is a list; write { endpoints: [...] } for several addresses");
   const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
   checkOptions(options, KNOWN, "options");
   const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;

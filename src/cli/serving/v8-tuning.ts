@@ -17,7 +17,7 @@ const BUDGET_BYTES = 67_584;
 const OPENING_BUDGET_BYTES = 1_000_000;
 /** Other threads do not see the flags of Node.js. So they inherit under this name whether a budget is among them. */
 const CHOSEN = "d-engine: the operator has chosen a budget";
-if (process.execArgv.some((flag) => /^--interrupt[-_]budget=/.test(flag))) setEnvironmentData(CHOSEN, true);
+if (process.execArgv.some((flag) => /^--?interrupt[-_]budget=/.test(flag))) setEnvironmentData(CHOSEN, true);
 
 /**
  * Makes V8 optimise only the functions that run for long. An opening calls many functions some

@@ -13,7 +13,11 @@ import type { CallOptions } from "../kv.ts";
 import type { Members } from "../cluster.ts";
 import type { EngineState, LeaderInfo } from "../engine.ts";
 import type { LogRecord } from "../options/engine-options.ts";
+import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
+
+/** The election after a handover takes milliseconds. If it takes this long, the log warns. */
+const ELECTION_MS_MAX = 1_000;
 
 /** Each engine has one. */
 export class EngineStatus {
@@ -25,8 +29,7 @@ export class EngineStatus {
   #status: NodeStatus;
   /** Says that there was a leader before. Otherwise none can be lost. */
   #hadLeader = false;
-  /** Says that the log has already warned that there is no leader. */
-  #isLossTold = false;
+  #electionCheck: Timer | undefined;
   /** When the node has lost its last leader. */
   #leaderLostAt: number | undefined;
 
@@ -74,8 +77,9 @@ export class EngineStatus {
         },
       );
       if (status.state.kind === "failed") failure = fromWire(status.state.error);
-    } else if (isLost && !this.#isLossTold) this.log("warn", "no other leader was elected", { term: status.term });
-    this.#isLossTold = status.state.kind === "noQuorum" && (isLost || this.#isLossTold);
+      this.#electionCheck?.cancel();
+      if (status.state.kind === "noQuorum" && this.#hadLeader && !isLost) this.#checkElection();
+    }
     if (before.leader !== status.leader || (status.leader !== undefined && before.term !== status.term)) {
       this.leader.set(leaderOf(status));
       const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
@@ -95,6 +99,14 @@ export class EngineStatus {
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
     } else if (before.leader !== status.leader) this.members.correct(membersOf(status.members));
     return failure;
+  }
+
+  #checkElection(): void {
+    this.#electionCheck = this.#context.clock.setTimer(ELECTION_MS_MAX, () => {
+      const { state, leader, term } = this.#status;
+      if (state.kind === "noQuorum" && leader === undefined) this.log("warn", "no other leader was elected", { term });
+    });
+    this.#electionCheck.unref?.();
   }
 
   /** Calls the log function. Errors of that function are ignored. */
@@ -185,6 +197,7 @@ export class EngineStatus {
 
   /** Ends all followers. */
   end(): void {
+    this.#electionCheck?.cancel();
     if (this.state.value.kind !== "closed") this.state.set({ kind: "closed" });
     this.state.end();
     this.leader.end();

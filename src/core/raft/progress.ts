@@ -53,6 +53,8 @@ export class Progress {
   commitAwaited = 0;
   /** The time at which the member was last sent entries. */
   entriesSentAt: number = Number.NEGATIVE_INFINITY;
+  /** It is true if those entries followed a pause. Then no further append is expected soon. */
+  isAfterPause = false;
   /** The time at which the member gets the entries that were held back for it, or Infinity. */
   entriesDue: number = Number.POSITIVE_INFINITY;
   /** Until this time no entries are held back, because the member has callers of its own. */

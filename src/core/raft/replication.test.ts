@@ -114,3 +114,14 @@ test("a leader awaits its own disk only once a follower has acknowledged, and a 
   deliver();
   assert.equal(b.raft.awaitsDisk, true, "B has heard of the commit, and its store waits for its log");
 });
+
+test("followers hear at once of the commit of a write that follows a pause, but not of the next one", () => {
+  const { cluster, leader, write } = writing("ABC");
+  const lags = (): number[] => ["B", "C"].map((letter) => leader.raft.commitIndex - cluster.member(letter).raft.commitIndex);
+  cluster.advance(20);
+  cluster.settle();
+  write();
+  assert.deepEqual(lags(), [0, 0]);
+  write();
+  assert.deepEqual(lags(), [1, 1]);
+});

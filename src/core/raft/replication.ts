@@ -17,6 +17,8 @@ import { isJoint } from "./membership.ts";
 const NO_ENTRIES: readonly Entry[] = [];
 /** A member that has not answered for so long is probably not running. */
 const SILENT_MS = 30_000;
+/** Entries that come so long after the last ones count as a single write, and not as part of a stream. */
+const PAUSE_MS = 20;
 
 /** Sends every member the entries that it lacks, as far as the bounds allow. */
 export function flushReplication(state: RaftState): void {
@@ -239,6 +241,7 @@ function isAhead(one: Progress, other: Progress): boolean {
 
 function sendEntries(state: RaftState, progress: Progress, entries: readonly Entry[]): void {
   sendAppend(state, progress, entries);
+  progress.isAfterPause = state.now >= progress.entriesSentAt + PAUSE_MS;
   progress.entriesSentAt = state.now;
   if (progress.state === "probe") {
     progress.paused = true;
@@ -267,14 +270,14 @@ function sendAppend(state: RaftState, progress: Progress, entries: readonly Entr
  * Tells a follower which of its entries are committed.
  *
  * While writes come in, the next append says so at no cost. So this function waits a little for
- * one, unless a caller of the follower waits for the commit. The message asks for no reply. If it
- * is lost, the next heartbeat says the same.
+ * one, unless the write has followed a pause, or a caller of the follower waits for the commit. The
+ * message asks for no reply. If it is lost, the next heartbeat says the same.
  */
 function sendCommit(state: RaftState, progress: Progress): void {
   const commitIndex = Math.min(progress.matchIndex, state.commitIndex);
   if (progress.commitIndexSent >= commitIndex) return;
   const awaited = progress.commitAwaited > progress.commitIndexSent && progress.commitAwaited <= commitIndex;
-  if (!awaited && state.now < progress.commitDue) {
+  if (!awaited && !progress.isAfterPause && state.now < progress.commitDue) {
     progress.commitDue = Math.min(progress.commitDue, state.now + COMMIT_DELAY_MS);
     return;
   }

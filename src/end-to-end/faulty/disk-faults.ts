@@ -7,6 +7,7 @@
  *   full 0       no file can grow
  *   failing 0    each sync fails
  *   crash 0      the thread that makes the next sync ends with an uncaught error, and removes the file
+ *   crash 1      the same, but a listener in that thread handles the error
  *
  * Each thread has its own `node:fs`. So both threads that write to the log call this.
  */
@@ -41,6 +42,7 @@ export function addDiskFaults(directory: string): void {
   fs.fdatasyncSync = (file) => {
     const [kind, ms] = fault(order);
     if (kind === "stall" || kind === "crash") rmSync(order, { force: true });
+    if (kind === "crash" && ms === 1) process.once("uncaughtException", () => {});
     if (kind === "crash") process.nextTick(crash);
     if (kind === "stall" || kind === "slow") Atomics.wait(pause, 0, 0, ms);
     if (kind === "failing") throw failure("EIO");

@@ -130,7 +130,11 @@ export class Applier implements TurnPart {
   poll(raft: Raft, now: number): void {
     this.#isReplaced = false;
     const deleted = this.#state.kv?.leasedKeysDeleted;
-    if (this.#run()) this.#options.wake();
+    const term = this.#term;
+    const { hasCaughtUp } = raft;
+    const hasMore = this.#run();
+    // Writes may have waited for a new term or for catching up, and their share of this turn is over.
+    if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
     if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#hurryCommit(raft);
     this.#state.onApplied();
     if (!this.#isCaughtUp) this.#noteCaughtUp(raft, now);

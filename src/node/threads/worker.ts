@@ -58,8 +58,8 @@ if (port !== null) {
         else if ("attach" in message) attach(attachments, message.attach);
         else opened.receive(message);
       });
-      // A crash frees the directory. Other threads must not go on reading the shared memory.
-      process.once("uncaughtExceptionMonitor", () => opened.kill());
+      // The end of this thread frees the directory, also after a crash. Other threads must not go on reading the shared memory.
+      process.once("exit", () => opened.kill());
     },
     (error: unknown) => deliver([{ kind: "openFailed", error: toWire(asEngineError(error)) }, { kind: "closed" }]),
   );

@@ -42,6 +42,8 @@ test("a follower hears of a release without the delay of other commits", async (
     const lock = await sim.wait(leader.lock("a"));
     const waiter = follower.withLock("a", () => sim.now);
     await sim.advance(50);
+    // After a pause, the followers would hear of any commit at once.
+    await sim.wait(leader.put("b", "1"));
     const [releasedAt, takenAt] = await sim.wait(Promise.all([lock.release().then(() => sim.now), waiter]));
     lagsMs.push(takenAt - releasedAt);
   }
