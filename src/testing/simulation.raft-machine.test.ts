@@ -84,8 +84,9 @@ const CANARIES: readonly {
         replace: "const { texts } = this;",
       },
     ],
-    profile: SNAPSHOTS,
-    seedsMax: 40,
+    // The state must be so large that a snapshot takes several turns.
+    profile: { ...SNAPSHOTS, workload: { ...SNAPSHOTS.workload!, bigShare: 0.9, bigBytes: 4_000 } },
+    seedsMax: 5,
   },
   {
     name: "a query is answered before the commands that it must see are applied",

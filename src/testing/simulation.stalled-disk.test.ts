@@ -76,6 +76,8 @@ class Stall {
     const { cluster, leader } = this;
     const behind = cluster.nodes.find((node) => node !== leader)!;
     const names = cluster.nodes.map(({ name }) => name);
+    // The leader keeps what a follower has not acknowledged, so the last acknowledgements must arrive first.
+    await cluster.scheduler.advance(TIMING.heartbeatMs);
     cluster.network.partition(names, [names.filter((name) => name !== behind.name), [behind.name]]);
     let done = 0;
     for (let i = 0; i < writes; i++)

@@ -390,7 +390,8 @@ export const CANARIES: readonly Canary[] = [
         "const commitIndex = leaderCommitIndex;",
       ),
     ],
-    profile: ELECTIONS,
+    // A leader that was cut off returns with entries that must be replaced.
+    profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },
     seedsMax: 40,
   },
   {
