@@ -188,7 +188,8 @@ test("a bug in a turn stops the node, and every call gets an error, even if the 
         },
       },
     });
-    await engine.put("a", "1");
+    // A further turn follows the first write of a term. It must be over before the clock breaks.
+    for (const value of ["0", "1"]) await engine.put("a", value);
     broken = true;
     const calls = [
       engine.getMany(["a"]),

@@ -437,6 +437,11 @@ export class Raft {
     this.#state.lease.stickinessMsMin = stickinessMsMin;
   }
 
+  /** Bounds the bytes of the entries that are held back for a member that the quorum does not need. */
+  boundHeld(bytesMax: number): void {
+    this.#state.heldBytesMax = bytesMax;
+  }
+
   /**
    * Hands leadership to a voter, or with `undefined` to the voter whose log is furthest. Returns a
    * text that says why it is refused, or undefined if it has begun. Whether it worked shows in

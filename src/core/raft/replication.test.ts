@@ -125,3 +125,10 @@ test("followers hear at once of the commit of a write that follows a pause, but 
   write();
   assert.deepEqual(lags(), [1, 1]);
 });
+
+test("no more entries are held back than the bound on their bytes allows", () => {
+  const { leader, write } = writing("ABC");
+  const bytes = leader.raft.entries(leader.raft.lastIndex, leader.raft.lastIndex, 1)[0]!.record.byteLength;
+  leader.raft.boundHeld(2 * bytes);
+  assert.deepEqual([write(), write(), write()], ["B", "B", "BC"]);
+});

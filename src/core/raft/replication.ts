@@ -226,6 +226,7 @@ function mayWait(state: RaftState, progress: Progress): boolean {
   if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
   // The quorum counts on the leader's own disk, so that must keep up.
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
+  if (log.slice(progress.nextIndex, log.lastIndex, state.heldBytesMax).at(-1)?.index !== log.lastIndex) return false;
   if (!configuration.incoming.includes(progress.id)) return true;
   let ahead = configuration.incoming.includes(state.id) ? 1 : 0;
   for (const other of state.progress.values())

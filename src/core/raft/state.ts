@@ -101,6 +101,8 @@ export class RaftState {
   snapshotSends: SnapshotSend[] = [];
   /** It is true if something happened in this turn after which there may be messages to send. */
   flushNeeded = false;
+  /** No further entry is held back for a member once those that wait would have more bytes than this. */
+  heldBytesMax: number = Number.POSITIVE_INFINITY;
 
   constructor(options: RaftOptions) {
     const { id, recovered, now } = options;

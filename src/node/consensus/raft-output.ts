@@ -33,6 +33,13 @@ const SLOW_SYNC_MS = 1_000;
  */
 const LEASE_MS_MIN = 5_000;
 
+/**
+ * Entries that are held back for a follower may have this share of the log's reserve, usually half
+ * a megabyte or more. If all disks fill up, the follower must still have room for them. Otherwise
+ * it could never reach the deletions that follow.
+ */
+const HELD_SHARE = 1 / 16;
+
 /** A log write of which Raft is told when it is on disk. */
 interface Persisted {
   readonly vote: Vote | undefined;
@@ -91,6 +98,7 @@ export class RaftOutput implements TurnPart {
 
   poll(raft: Raft, now: number): void {
     const { state, storage } = this.#context;
+    raft.boundHeld(storage.reserveBytes * HELD_SHARE);
     while (raft.hasReady()) {
       const ready = raft.takeReady();
       // This comes before any message leaves. An answer on another member may depend on the new

@@ -103,6 +103,7 @@ test("a node on a full disk keeps history that is only a small part of its files
 
 for (const full of ["the leader", "a follower", "every member"] as const) {
   test(`after everything was deleted there is space again on the full disk of ${full}`, async () => {
+    // With this seed, a follower once lagged by more than its reserve could take.
     const cluster = await createTestCluster({ seed: 29 });
     const leader = await cluster.leader();
     const follower = cluster.engines.find((one) => one !== leader)!;
