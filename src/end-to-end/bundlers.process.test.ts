@@ -51,7 +51,8 @@ const canHaveSeveral = process.platform === "linux" && (major > 22 || (major ===
 const SERVED = `served by ${canHaveSeveral ? 2 : 1}\n`;
 
 test("applications built by webpack and by Vite start the engine's threads", { timeout: 600_000 }, (t) => {
-  const directory = install(["webpack@5.114.1", "vite@8.4.5"]);
+  // The minifier of webpack 5.114.1 can drop the code of a function. docs/production.md warns of it.
+  const directory = install(["webpack@5.114.3", "vite@8.4.5"]);
   if (directory === undefined) return t.skip("webpack and Vite cannot be installed from npm here");
   write(directory, {
     "application.js": APPLICATION,
@@ -66,7 +67,13 @@ test("applications built by webpack and by Vite start the engine's threads", { t
         experiments: { outputModule: true },
         output: { path: process.cwd() + "/modules", filename: "application.mjs", module: true },
       };
-      webpack([commonjs, modules], (error, stats) => {
+      const without = {
+        ...common,
+        externals: /^d-engine($|\\/)/,
+        externalsType: "commonjs",
+        output: { path: process.cwd() + "/without", filename: "application.cjs" },
+      };
+      webpack([commonjs, modules, without], (error, stats) => {
         if (error === null && !stats.hasErrors()) return;
         console.error(error ?? stats.toString({ all: false, errors: true }));
         process.exitCode = 1;
@@ -74,6 +81,8 @@ test("applications built by webpack and by Vite start the engine's threads", { t
     "vite.config.mjs": `export default { build: { ssr: "application.js", outDir: process.env.OUT }, ssr: JSON.parse(process.env.SSR) };`,
   });
   runNode(directory, "webpack.mjs");
+  assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);
+  assert.equal(runNode(directory, "without/application.cjs"), SERVED);
   // The bundles lie in a directory of their own, so that they find nothing in node_modules.
   const elsewhere = makeDirectory();
   for (const name of ["commonjs", "modules"]) cpSync(path.join(directory, name), path.join(elsewhere, name), { recursive: true });
