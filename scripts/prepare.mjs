@@ -45,13 +45,22 @@ export function install() {
   say("installing the development dependencies of package-lock.json (npm ci --ignore-scripts)");
   const npm = process.env.npm_execpath;
   const [command, args] = npm === undefined ? ["npm", []] : [process.execPath, [npm]];
-  const { status } = spawnSync(command, [...args, "ci", "--ignore-scripts", "--no-audit", "--no-fund"], {
+  // After Ctrl-C, npm takes seconds to remove what it has installed. This process must wait for that.
+  // Otherwise the next command would install while the old npm still removes files.
+  const keepWaiting = () => {};
+  process.on("SIGINT", keepWaiting);
+  const { status, signal } = spawnSync(command, [...args, "ci", "--ignore-scripts", "--no-audit", "--no-fund"], {
     cwd: root,
     stdio: ["ignore", "ignore", "inherit"],
     shell: npm === undefined && process.platform === "win32",
   });
+  process.off("SIGINT", keepWaiting);
   if (status !== 0) {
-    say("npm ci failed; without network, put its cache in place and try again");
+    say(
+      signal === null
+        ? "npm ci has not finished. If there is no network, put its cache in place. Then try again."
+        : "npm ci was stopped.",
+    );
     process.exit(1);
   }
 }
@@ -150,6 +159,16 @@ export function testFiles(filters) {
   return groups;
 }
 
+/** npm passes SIGTERM only to the shell of a script. Debian's shell then ends, and passes nothing on. */
+function onParentGone(stop) {
+  const parent = process.ppid;
+  const timer = setInterval(() => {
+    if (process.ppid === parent) return;
+    clearInterval(timer);
+    stop();
+  }, 200).unref();
+}
+
 /**
  * Runs a program in this terminal. Passes on the signals that ask it to stop. Resolves with its
  * exit code.
@@ -160,6 +179,7 @@ export function runNode(file, args) {
   // get it twice.
   process.on("SIGINT", () => process.stdin.isTTY || child.kill("SIGINT"));
   for (const signal of ["SIGTERM", "SIGHUP"]) process.on(signal, () => child.kill(signal));
+  if (process.env.npm_lifecycle_event !== undefined) onParentGone(() => child.kill("SIGTERM"));
   return new Promise((resolve) => {
     child.on("error", (error) => {
       say(String(error));
