@@ -49,18 +49,14 @@ export function install() {
   // Otherwise the next command would install while the old npm still removes files.
   const keepWaiting = () => {};
   process.on("SIGINT", keepWaiting);
-  const { status, signal } = spawnSync(command, [...args, "ci", "--ignore-scripts", "--no-audit", "--no-fund"], {
+  const { status } = spawnSync(command, [...args, "ci", "--ignore-scripts", "--no-audit", "--no-fund"], {
     cwd: root,
     stdio: ["ignore", "ignore", "inherit"],
     shell: npm === undefined && process.platform === "win32",
   });
   process.off("SIGINT", keepWaiting);
   if (status !== 0) {
-    say(
-      signal === null
-        ? "npm ci has not finished. If there is no network, put its cache in place. Then try again."
-        : "npm ci was stopped.",
-    );
+    say("npm ci has not finished. Try again. If there is no network, put npm's cache in place first.");
     process.exit(1);
   }
 }
