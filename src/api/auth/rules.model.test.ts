@@ -31,8 +31,8 @@ const PLANTED: Readonly<Record<string, Edit>> = {
   ),
   "a decision about a lease is kept after a change": accounts(
     "lease-writers.ts",
-    "this.#version === this.#accounts.version && ",
-    "",
+    "this.#version === this.#accounts.version ?",
+    "true ?",
   ),
   "a decision about a lease is kept when it gets a key": accounts(
     "lease-writers.ts",
