@@ -40,6 +40,11 @@ class MemoryStorage implements Storage {
     return this.#logBytes;
   }
 
+  /** Adds up the entries each time, because the node asks only when it has named a state. */
+  get oldLogBytes(): number {
+    return this.#entries.reduce((bytes, { record }) => bytes + record.byteLength, 0) - this.#logBytes;
+  }
+
   get diskBytes(): number {
     return 0;
   }

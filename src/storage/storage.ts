@@ -137,6 +137,8 @@ export interface Storage extends LogStore {
    * when to name the next state.
    */
   readonly logBytes: number;
+  /** The length of the rest of the log, in bytes. Only followers can need these entries. */
+  readonly oldLogBytes: number;
   readonly diskBytes: number;
   /**
    * How many syncs of the log and how many batches for the store there were since the storage was

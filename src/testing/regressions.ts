@@ -45,4 +45,5 @@ export const REGRESSIONS: readonly Regression[] = [
   { seed: 455_501_482, found: "the simulated operator moved the leadership to a node that had no id yet" },
   { seed: 818_431_809, found: "a member that had been paused said that leadership had moved to a leader of the past" },
   { seed: 239_746_597, found: "the last write of a run went to an engine that was closing, and was repeated for ever" },
+  { seed: 140_001_012, found: "a follower wrote the same image again and again, and so refused each snapshot of its leader" },
 ];

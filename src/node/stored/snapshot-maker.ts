@@ -49,15 +49,19 @@ export class SnapshotMaker {
     return this.#running;
   }
 
+  /** The length of the log at which the next image is made. A large state makes it longer. */
+  get logBytesMax(): number {
+    return Math.max(this.#options.logBytesMin, this.#lastBytes);
+  }
+
   stop(): void {
     this.#stopped = true;
   }
 
   /** Runs once in each turn of the node. */
   poll(): void {
-    const { storage, logBytesMin } = this.#options;
     if (this.#running || this.#stopped || this.#options.now() < this.#notBefore) return;
-    if (storage.logBytes <= Math.max(logBytesMin, this.#lastBytes)) return;
+    if (this.#options.storage.logBytes <= this.logBytesMax) return;
     const begun = this.#options.begin();
     if (begun === undefined) return;
     this.#running = true;

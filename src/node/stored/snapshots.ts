@@ -17,6 +17,7 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
 import { CopyLag } from "./copy-lag.ts";
+import { LogRetention } from "./log-retention.ts";
 import { SnapshotMaker } from "./snapshot-maker.ts";
 import { SnapshotReceiver, SnapshotSender } from "./snapshot-transfer.ts";
 import type { SnapshotSource, StateRestoring } from "../context/replicated-state.ts";
@@ -76,6 +77,7 @@ export class Snapshots implements TurnPart {
   #writer: StoreWriter | undefined;
   readonly #senders = new Map<MemberId, SnapshotSender>();
   #receiver: SnapshotReceiver<StateRestoring> | undefined;
+  readonly #retention: LogRetention;
   #nextTransfer = 1;
   /** The time at which a sender must go on at the latest. */
   #sendAt = Number.POSITIVE_INFINITY;
@@ -93,6 +95,7 @@ export class Snapshots implements TurnPart {
             proposedBytesMax: options.storeLagBytesMax,
             appliedBytesMax: options.storeLagBytesMax + 2 * options.logMemoryBytesMax,
           });
+    this.#retention = new LogRetention(storage);
     this.#stored = stored;
     this.#isBetweenEntries = isBetweenEntries;
     this.#install = install;
@@ -113,7 +116,10 @@ export class Snapshots implements TurnPart {
       now: () => environment.clock.now(),
       begin: () => {
         const { appliedIndex } = state;
-        if (appliedIndex <= baseIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined) return undefined;
+        // The log stays long if its end cannot be applied. The same image again would not shorten it,
+        // and no snapshot of the leader can be installed while an image is written.
+        const namedIndex = storage.store?.header?.meta.lastIncludedIndex ?? baseIndex;
+        if (appliedIndex <= namedIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined) return undefined;
         const meta = this.#meta();
         // A node without a directory begins with nothing, and followers get key-value data from the
         // state itself. So its image only cuts the log.
@@ -168,23 +174,15 @@ export class Snapshots implements TurnPart {
 
   /**
    * Returns the index up to which the log may be discarded. It keeps entries that a follower still
-   * needs, or will need after the snapshot that is being sent to it. But if the log is longer than
-   * twice its limit, nothing is kept for followers.
+   * needs (log-retention.ts), or will need after the snapshot that is being sent to it.
    */
   #discardable(index: number): number {
-    const { raft, storage, options } = this.#context;
+    const { raft, state, options } = this.#context;
     if (raft === undefined) return 0;
-    const limit =
-      this.#writer === undefined ? options.snapshotLogBytesMin : Math.min(options.snapshotLogBytesMin, STORED_LOG_BYTES);
-    if (storage.logBytes > 2 * limit) return index;
-    const lacking =
-      raft.role === "leader"
-        ? raft
-            .progress()
-            .filter(({ active, state }) => active && state !== "snapshot")
-            .map(({ matchIndex }) => matchIndex)
-        : [];
-    return Math.min(index, ...lacking, ...[...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex));
+    const bytes = this.#maker?.logBytesMax ?? Math.max(Math.min(options.snapshotLogBytesMin, STORED_LOG_BYTES), state.usedBytes);
+    const followers = raft.role === "leader" ? raft.progress().filter((one) => one.active && one.state !== "snapshot") : [];
+    const sent = [...this.#senders.values()].map(({ lastIncludedIndex }) => lastIncludedIndex);
+    return Math.min(this.#retention.discardable(index, followers, bytes), ...sent);
   }
 
   #onDiscarded(): void {
@@ -295,6 +293,7 @@ export class Snapshots implements TurnPart {
         onDone: (installed) => {
           this.#senders.delete(to);
           this.#noteOutcome(to, installed);
+          if (installed) this.#retention.onInstalled(to, meta.lastIncludedIndex);
           later(() =>
             this.#context.raft?.onSnapshotSent(to, installed ? { lastIncludedIndex: meta.lastIncludedIndex } : undefined),
           );

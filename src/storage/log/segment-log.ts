@@ -172,6 +172,13 @@ export class SegmentLog {
     return bytes;
   }
 
+  /** The length of all groups of the log together. */
+  get usedBytes(): number {
+    let bytes = 0;
+    for (const segment of this.#segments) bytes += segment.usedBytes;
+    return bytes;
+  }
+
   get #nextSpareBytes(): number {
     return this.#hasNextSpare ? this.#options.segmentBytes : 0;
   }

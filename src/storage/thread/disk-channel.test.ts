@@ -110,7 +110,16 @@ test("a thread that leaves the bell after each request misses none", async () =>
 
 test("a reply is the same after it was packed", () => {
   const times = { syncs: 5, syncMs: 6.5, commits: 7, commitMs: 8.5 };
-  const gauges = { firstIndex: 1, logBytes: 2, diskBytes: 2 ** 40, syncMs: 0.25, times, full: true, reserveBytes: 9 };
+  const gauges = {
+    firstIndex: 1,
+    logBytes: 2,
+    oldLogBytes: 3,
+    diskBytes: 2 ** 40,
+    syncMs: 0.25,
+    times,
+    full: true,
+    reserveBytes: 9,
+  };
   const replies: DiskReply[] = [
     { id: 11 },
     { id: 12, gauges },

@@ -186,9 +186,22 @@ export type PackedReply = DiskReply | readonly number[];
 export function packReply(reply: DiskReply): PackedReply {
   const { id, gauges } = reply;
   if (gauges === undefined || reply.value !== undefined || reply.error !== undefined) return reply;
-  const { firstIndex, logBytes, diskBytes, syncMs, reserveBytes, full, times } = gauges;
+  const { firstIndex, logBytes, oldLogBytes, diskBytes, syncMs, reserveBytes, full, times } = gauges;
   const { syncs, syncMs: allSyncMs, commits, commitMs } = times;
-  return [id, firstIndex, logBytes, diskBytes, syncMs, reserveBytes, Number(full), syncs, allSyncMs, commits, commitMs];
+  return [
+    id,
+    firstIndex,
+    logBytes,
+    diskBytes,
+    syncMs,
+    reserveBytes,
+    Number(full),
+    syncs,
+    allSyncMs,
+    commits,
+    commitMs,
+    oldLogBytes,
+  ];
 }
 
 export function unpackReply(packed: PackedReply): DiskReply {
@@ -199,6 +212,7 @@ export function unpackReply(packed: PackedReply): DiskReply {
     gauges: {
       firstIndex: packed[1]!,
       logBytes: packed[2]!,
+      oldLogBytes: packed[11]!,
       diskBytes: packed[3]!,
       syncMs: packed[4]!,
       times,

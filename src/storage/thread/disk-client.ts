@@ -104,6 +104,7 @@ class PortStorage implements Storage {
   #gauges: DiskGauges = {
     firstIndex: 0,
     logBytes: 0,
+    oldLogBytes: 0,
     diskBytes: 0,
     syncMs: 0,
     times: { syncs: 0, syncMs: 0, commits: 0, commitMs: 0 },
@@ -181,6 +182,10 @@ class PortStorage implements Storage {
 
   get logBytes(): number {
     return this.#gauges.logBytes + (this.#tail?.unknownBytes ?? 0);
+  }
+
+  get oldLogBytes(): number {
+    return this.#gauges.oldLogBytes;
   }
 
   get diskBytes(): number {

@@ -92,6 +92,7 @@ export type DiskValue = RecoveredWire | LogTail | Uint8Array | number | string |
 export interface DiskGauges {
   readonly firstIndex: number;
   readonly logBytes: number;
+  readonly oldLogBytes: number;
   readonly diskBytes: number;
   readonly syncMs: number;
   /**

@@ -271,10 +271,21 @@ export class DiskServer {
     const stateBytes = this.#identityBytes + this.#stores.diskBytes;
     const times = { syncs: log?.syncs ?? 0, syncMs: log?.syncTotalMs ?? 0, commits: this.#commits, commitMs: this.#commitMs };
     if (log === undefined)
-      return { firstIndex: 0, logBytes: 0, diskBytes: stateBytes, syncMs: 0, times, full: false, reserveBytes: 0 };
+      return {
+        firstIndex: 0,
+        logBytes: 0,
+        oldLogBytes: 0,
+        diskBytes: stateBytes,
+        syncMs: 0,
+        times,
+        full: false,
+        reserveBytes: 0,
+      };
+    const logBytes = log.bytesBehindBase;
     return {
       firstIndex: log.state.firstIndex,
-      logBytes: log.bytesBehindBase,
+      logBytes,
+      oldLogBytes: log.usedBytes - logBytes,
       diskBytes: log.diskBytes + stateBytes,
       syncMs: log.syncMs,
       times,

@@ -44,6 +44,10 @@ export class ObservedStorage implements Storage {
     return this.#storage.logBytes;
   }
 
+  get oldLogBytes(): number {
+    return this.#storage.oldLogBytes;
+  }
+
   get diskBytes(): number {
     return this.#storage.diskBytes;
   }

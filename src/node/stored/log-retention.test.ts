@@ -1,0 +1,44 @@
+/** These tests show for which followers a leader keeps its log. Each entry has one byte, and the limit is 100. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { LogRetention } from "./log-retention.ts";
+
+class Leader {
+  firstIndex = 1;
+  lastIndex = 0;
+  oldLogBytes = 0;
+  readonly retention = new LogRetention(this);
+
+  /** Names the state up to `index`, and discards the log. Returns the last entry that is gone. */
+  name(index: number, matchIndexes: Readonly<Record<string, number>>): number {
+    this.lastIndex = index;
+    this.oldLogBytes = index - this.firstIndex + 1;
+    const followers = Object.entries(matchIndexes).map(([id, matchIndex]) => ({ id, matchIndex }));
+    this.firstIndex = Math.max(this.firstIndex, this.retention.discardable(index, followers, 100) + 1);
+    return this.firstIndex - 1;
+  }
+}
+
+test("the log is kept for a follower that stands still, but only up to twice its limit", () => {
+  const leader = new Leader();
+  assert.equal(leader.name(100, { a: 50, b: 100 }), 50);
+  assert.equal(leader.name(250, { a: 50, b: 240 }), 50);
+  assert.equal(leader.name(300, { a: 50, b: 210 }), 210);
+});
+
+test("after a long snapshot, a follower may lag by twice what was written meanwhile", () => {
+  const leader = new Leader();
+  leader.lastIndex = 500;
+  leader.retention.onInstalled("a", 10);
+  assert.equal(leader.name(600, { a: 20 }), 20);
+  assert.equal(leader.name(1_000, { a: 30 }), 30);
+  assert.equal(leader.name(1_100, { a: 40 }), 1_100);
+});
+
+test("a follower that has caught up after a snapshot is treated like the others", () => {
+  const leader = new Leader();
+  leader.lastIndex = 500;
+  leader.retention.onInstalled("a", 10);
+  assert.equal(leader.name(600, { a: 600 }), 600);
+  assert.equal(leader.name(900, { a: 600 }), 900);
+});
