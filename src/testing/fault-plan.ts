@@ -248,8 +248,12 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
         ? { changeEveryMs: 400, thinkMs: 40, enablesAuth: random.chance(0.5), remoteShare: 0, watchEndsMsMax: undefined }
         : undefined,
   };
+  // Each client of transactions keeps about ten marks for good. With large values they need room of their own.
+  const marks = 10 * plan.nodes * plan.transactions.clientsPerNode;
+  const markBytes = profile === undefined ? marks * plan.workload.bigShare * plan.workload.bigBytes : 0;
   return {
     ...plan,
+    dataBytesMax: Math.min(1 << 30, plan.dataBytesMax + Math.round(markBytes)),
     ...profile,
     workload: { ...plan.workload, ...profile?.workload },
     leases: { ...plan.leases, ...profile?.leases },
