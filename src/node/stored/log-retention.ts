@@ -38,7 +38,7 @@ export class LogRetention {
     const counted = followers.filter(
       ({ id, matchIndex }) => !isTooLong || matchIndex >= middle || lastIndex - matchIndex <= (this.#lagsMax.get(id) ?? 0),
     );
-    // An exception ends when its follower has caught up, was left behind, or is gone.
+    // A follower loses its larger bound when it has caught up, was left behind, or is gone.
     for (const id of this.#lagsMax.keys())
       if (!counted.some((one) => one.id === id && one.matchIndex < index)) this.#lagsMax.delete(id);
     return Math.min(index, ...counted.map(({ matchIndex }) => matchIndex));
