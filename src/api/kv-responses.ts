@@ -256,20 +256,6 @@ export function encodeDeleteResponse(heads: Heads, revision: number, deleted: nu
   return buffer;
 }
 
-/** Joins parts of any size into one field of bytes or of a message. */
-export function joinField(tag: number, parts: readonly Uint8Array[]): Uint8Array {
-  let bytes = 0;
-  for (const part of parts) bytes += part.length;
-  const field = Buffer.allocUnsafe(1 + varintBytes(bytes) + bytes);
-  field[0] = tag;
-  let at = writeVarint(field, 1, bytes);
-  for (const part of parts) {
-    field.set(part, at);
-    at += part.length;
-  }
-  return field;
-}
-
 /**
  * Encodes a TxnResponse. `responses` are its encoded fields `responses`. The header is empty if
  * `heads` is undefined, as in a nested transaction.

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { getHeapStatistics } from "node:v8";
+import { GCProfiler, getHeapStatistics } from "node:v8";
 import { test } from "node:test";
 import { createBufferCollector } from "./buffer-collector.ts";
 
@@ -15,9 +15,23 @@ test("a thread that drops many large buffers has few of them in memory", () => {
   }
   // V8 frees some of them a little later.
   assert.ok(last !== undefined && most < 32 << 20, `${most} bytes`);
+  assert.equal("gc" in globalThis, false);
 });
 
 test("nothing is collected if the memory is large", () => {
   assert.equal(createBufferCollector(100 << 20), undefined);
-  assert.equal("gc" in globalThis, false);
+});
+
+test("a large heap is left to V8", () => {
+  const collect = createBufferCollector(1 << 20)!;
+  const heap = Array.from({ length: 16 }, () => Array.from({ length: 1 << 20 }, () => 0));
+  const kept: Uint8Array[] = [];
+  const profiler = new GCProfiler();
+  profiler.start();
+  for (let i = 0; i < 40; i++) {
+    kept.push(new Uint8Array(500_000));
+    collect();
+  }
+  const full = profiler.stop().statistics.filter(({ gcType }) => gcType === "MarkSweepCompact");
+  assert.ok(heap.length > 0 && full.length <= 2, `${full.length} collections`);
 });

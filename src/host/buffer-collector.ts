@@ -11,27 +11,35 @@ import { usableMemory } from "./node-memory.ts";
 const V8_BYTES = 64 << 20;
 /** The thread collects after a sixteenth of the usable memory. */
 const SHARE = 16;
-/** Asking for the statistics takes a microsecond, so that is done only now and then. */
-const CALLS = 8;
+/**
+ * A larger heap is left to V8, which collects it in small steps. The heap may be the application's,
+ * and a collection from here stops the thread until it is done.
+ */
+const HEAP_BYTES_MAX = 96 << 20;
 
 /**
- * Returns a function that must be called often. It collects when it is time. Returns undefined if
- * the process has so much memory that V8 does this early enough.
+ * Returns a function that must be called often. It takes a microsecond, and collects when it is
+ * time. Returns undefined if the process has so much memory that V8 does this early enough.
  */
 export function createBufferCollector(bytesMax: number = usableMemory() / SHARE): (() => void) | undefined {
   if (bytesMax >= V8_BYTES) return undefined;
-  // The flag matters only to contexts that are created while it is set.
-  setFlagsFromString("--expose-gc");
-  const collect = runInNewContext("gc") as () => void;
-  setFlagsFromString("--no-expose-gc");
+  let collect: (() => void) | undefined;
   let least = Number.POSITIVE_INFINITY;
-  let calls = 0;
   return () => {
-    if (++calls % CALLS !== 0) return;
-    const bytes = getHeapStatistics().external_memory;
+    const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
     least = Math.min(least, bytes);
-    if (bytes - least < bytesMax) return;
-    collect();
+    if (bytes - least < bytesMax || heapBytes > HEAP_BYTES_MAX) return;
+    collect ??= findGc();
+    collect?.();
     least = getHeapStatistics().external_memory;
   };
+}
+
+/** Returns V8's function `gc`, or undefined if another thread has reset the flag in between. */
+function findGc(): (() => void) | undefined {
+  // The flag matters only to contexts that are created while it is set.
+  setFlagsFromString("--expose-gc");
+  const gc = runInNewContext("globalThis.gc") as (() => void) | undefined;
+  setFlagsFromString("--no-expose-gc");
+  return gc;
 }

@@ -452,11 +452,13 @@ export class Node {
       isHeld: () => raft.wantsState,
       turnRecordsMax: this.#options.turnRecordsMax,
       onTerm: (term) => this.#proposals.onTermApplied(term),
-      wants: (header) => this.#proposals.callOf(header) !== undefined,
+      callOf: (header) => this.#proposals.callOf(header),
       onResults: (header, results) => {
         const call = this.#proposals.callOf(header);
         if (this.#proposals.onApplied(header, results)) return;
-        if (call !== undefined && !this.#ownWrites.done(call, results)) this.#outbox.push({ kind: "written", call, results });
+        if (call === undefined || this.#ownWrites.done(call, results)) return;
+        this.#outbox.push({ kind: "written", call, results });
+        this.#state.onAnswered?.(call, results.length);
       },
       onConfiguration: () => this.#onConfiguration(),
       onApplied: () => this.#reads.onApplied(),

@@ -171,6 +171,8 @@ const EVERYTHING = [0x0a, 1, 0, 0x12, 1, 0];
 const MANY = [0x0a, 2, 0x6b, 0x31, 0x12, 3, 0x6b, 0x31, 0x31];
 const ONE = [0x0a, 2, 0x6b, 0x31];
 const READ = [0x12, 2 + MANY.length, 0x0a, MANY.length, ...MANY];
+/** These reads have 7 MB, so they fill the answer to a batch. */
+const READ_SIX = Array.from({ length: 6 }, () => READ).flat();
 const PUT = [0x12, 5, 0x12, 3, 0x0a, 1, 0x78];
 const ALL_JSON = JSON.stringify({ key: "AA==", range_end: "AA==" });
 
@@ -202,6 +204,24 @@ function waitForLock(context: TestContext, address: string, seen: Seen): () => n
   };
   go().catch(() => {});
   return () => seen.bounded;
+}
+
+/**
+ * Makes one call after another with a short pause, so that the server finds few of them in each tick. So the calls are
+ * in many batches, and each batch may have a long answer.
+ */
+function askInTurns(path: string, message: readonly number[]): Attack {
+  return (context, address, seen) => {
+    const sessions = Array.from({ length: CONNECTIONS }, () => open(context, address, 0));
+    const go = async (): Promise<void> => {
+      for (let call = 0; call < CONNECTIONS * CALLS; call++) {
+        ask(sessions[call % CONNECTIONS]!, path, framed(Buffer.from(message)), { seen });
+        // oxlint-disable-next-line no-await-in-loop -- one behind the other
+        await setTimeout(1);
+      }
+    };
+    go().catch(() => {});
+  };
 }
 
 /** Writes large values and deletes them again, and never reads the previous values. */
@@ -249,6 +269,7 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
   "large values, each asked for by itself": askAll("/etcdserverpb.KV/Range", ONE, { connections: 10, calls: 1_000 }),
   "transactions that read much": askAll("/etcdserverpb.KV/Txn", READ),
   "transactions that write, and read much": askAll("/etcdserverpb.KV/Txn", [...PUT, ...READ]),
+  "transactions that write, each in a batch of its own": askInTurns("/etcdserverpb.KV/Txn", [...PUT, ...READ_SIX]),
   "deletions with all previous values": deleteAll,
   "scans of d-engine's own protocol": askAll("/d_engine.client.RaftClientService/HandleClientScan", [0x12, 1, 0x6b]),
   "lists over HTTP/1.1, several at once on a connection": askHttp1(get("/kv/?prefix")),

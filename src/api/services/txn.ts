@@ -11,15 +11,9 @@ import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../etcd-errors.ts";
 import type { ServiceAnswer } from "../handlers.ts";
 import { readInterval } from "../intervals.ts";
-import {
-  encodeDeleteResponse,
-  joinField,
-  encodePutResponse,
-  encodeRangeResponse,
-  encodeTxnResponse,
-  INNER_HEADS,
-} from "../kv-responses.ts";
+import { encodeDeleteResponse, encodePutResponse, encodeRangeResponse, encodeTxnResponse, INNER_HEADS } from "../kv-responses.ts";
 import { encodeProto } from "../codec/message-codec.ts";
+import { varintBytes, writeVarint } from "../codec/proto-writer.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 import { packingStatus, type ServiceContext } from "../service-context.ts";
 import { checkPutRequest, checkRangeRequest, isSortedLate, readRangeRequest, sortLate } from "./kv-requests.ts";
@@ -95,7 +89,7 @@ function answerOf(context: ServiceContext, request: TxnMessage, reader: ResultRe
     context.heads,
     reader.revision,
     reader.succeeded,
-    ops.map((op) => responseOf(op, answers)),
+    ops.flatMap((op) => responseOf(op, answers)),
   );
 }
 
@@ -190,17 +184,17 @@ function txnOp(op: OpMessage, opsLeft: number): TxnCommandOp {
 }
 
 /**
- * Returns the next answer as a field of a TxnResponse. A nested transaction includes its own
- * answers.
+ * Returns the next answer as the parts of a field of a TxnResponse. A nested transaction includes
+ * its own answers.
  */
-function responseOf(op: OpMessage, answers: TxnAnswerReader): Uint8Array {
+function responseOf(op: OpMessage, answers: TxnAnswerReader): readonly Uint8Array[] {
   answers.next();
   const { revision } = answers;
   const { request_range: range, request_put: put, request_delete_range: deletion, request_txn: nested } = op;
-  if (range !== undefined) return joinField(RESPONSE, [joinField(0x0a, [rangeResponse(range, answers)])]);
-  if (put !== undefined) return joinField(RESPONSE, [joinField(0x12, [encodePutResponse(INNER_HEADS, revision, answers.kv())])]);
+  if (range !== undefined) return responseField(0x0a, rangeResponse(range, answers));
+  if (put !== undefined) return responseField(0x12, encodePutResponse(INNER_HEADS, revision, answers.kv()));
   if (deletion !== undefined) {
-    return joinField(RESPONSE, [joinField(0x1a, [encodeDeleteResponse(INNER_HEADS, revision, answers.number, answers.kvs())])]);
+    return responseField(0x1a, encodeDeleteResponse(INNER_HEADS, revision, answers.number, answers.kvs()));
   }
   const { succeeded } = answers;
   const ops = (succeeded ? nested?.success : nested?.failure) ?? [];
@@ -208,9 +202,20 @@ function responseOf(op: OpMessage, answers: TxnAnswerReader): Uint8Array {
     undefined,
     0,
     succeeded,
-    ops.map((one) => responseOf(one, answers)),
+    ops.flatMap((one) => responseOf(one, answers)),
   );
-  return joinField(RESPONSE, [joinField(0x22, [inner])]);
+  return responseField(0x22, inner);
+}
+
+/** Returns the parts of a field whose ResponseOp has `response` under `tag`. The response may be long, so it is not copied. */
+function responseField(tag: number, response: Uint8Array): readonly Uint8Array[] {
+  const opBytes = 1 + varintBytes(response.length) + response.length;
+  const head = Buffer.allocUnsafe(1 + varintBytes(opBytes) + opBytes - response.length);
+  head[0] = RESPONSE;
+  const at = writeVarint(head, 1, opBytes);
+  head[at] = tag;
+  writeVarint(head, at + 1, response.length);
+  return [head, response];
 }
 
 function rangeResponse(range: ProtoMessage<"etcdserverpb.RangeRequest">, answers: TxnAnswerReader): Uint8Array {

@@ -64,7 +64,7 @@ export const BATCH_BYTES_MAX: number = 256 << 10;
  */
 const GRACE_MS = 2_000;
 /**
- * After this many bytes of answers to reads, the node is told that this thread has looked at them.
+ * After this many bytes of answers, the node is told that this thread has looked at them.
  * The node's limit is several times as large.
  */
 const TAKEN_BYTES: number = 1 << 20;
@@ -90,7 +90,7 @@ export class Calls extends CallSender {
   #scheduled = false;
   #nextCall: CallId;
   #pending = 0;
-  /** The bytes of answers to reads that this thread has looked at since it last told the node. */
+  /** The bytes of answers that this thread has looked at since it last told the node. */
   #takenBytes = 0;
   #sweep: Timer | undefined;
   #sweptAt = 0;
@@ -230,15 +230,12 @@ export class Calls extends CallSender {
     }
     if (!("call" in message)) return false;
     const call = this.#remove(message.call);
-    if (call?.isWrite !== true) this.#take(message);
+    this.#take(message);
     call?.succeed(message);
     return true;
   }
 
-  /**
-   * Counts the bytes of answers to reads. The node sends no more of them than this thread looks
-   * at.
-   */
+  /** Counts the bytes of answers. The node sends no more of them than this thread looks at. */
   #take(message: FromNode & { readonly call: CallId }): void {
     if (message.kind === "read") this.#takenBytes += message.answers.length;
     else if (message.kind === "range") this.#takenBytes += message.kvs.length;
@@ -246,7 +243,11 @@ export class Calls extends CallSender {
     if (this.#takenBytes < TAKEN_BYTES) return;
     this.tell({ kind: "taken", reader: message.call, bytes: this.#takenBytes });
     this.#takenBytes = 0;
+    this.onTaken?.();
   }
+
+  /** Is called after about each megabyte of answers. */
+  onTaken: (() => void) | undefined;
 
   /**
    * Ends everything, because the client or its node has ended. Calls under way fail, and later

@@ -17,7 +17,8 @@ export function packingError(error: unknown): unknown {
  */
 export function answerTooLong(what: string, max: number): EngineError {
   const limits = { limit: "answerBytes", max, retryAfterMs: 0 };
-  return new EngineError("OVERLOADED", `${what} what one answer may hold`, limits, { mayHaveApplied: true });
+  const message = `${what} what one answer may hold, alone or together with others that this thread has not looked at`;
+  return new EngineError("OVERLOADED", message, limits, { mayHaveApplied: true });
 }
 
 /** Returns the error of reads whose answers exceed together what one answer may hold. */

@@ -9,6 +9,7 @@ import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
 import { assertInvariant, EngineError } from "../../errors.ts";
+import type { CallId } from "../context/boundary.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import type { CopyLag } from "../stored/copy-lag.ts";
 import type { ReplicatedState, StateEntry } from "../context/replicated-state.ts";
@@ -32,8 +33,8 @@ export interface ApplierOptions {
   readonly turnRecordsMax?: number | undefined;
   /** Called before the first entry of a new term is applied. */
   onTerm(term: number): void;
-  /** Tells whether callers of this node wait for the results of a batch. */
-  wants(header: BatchHeader): boolean;
+  /** Returns the call of this node that waits for the results of a batch, if there is one. */
+  callOf(header: BatchHeader): CallId | undefined;
   onResults(header: BatchHeader, results: Uint8Array): void;
   onConfiguration(): void;
   /** The state has changed. */
@@ -194,7 +195,7 @@ export class Applier implements TurnPart {
       this.#options.onTerm(entry.term);
     }
     const { header, commands, count, session, callers, featureLevel } = readCommands(entry);
-    const wanted = header !== undefined && this.#options.wants(header) ? header : undefined;
+    const call = header === undefined ? undefined : this.#options.callOf(header);
     const asked = {
       index: entry.index,
       term: entry.term,
@@ -205,8 +206,8 @@ export class Applier implements TurnPart {
       callers,
       featureLevel,
     };
-    this.#state.begin(asked, wanted !== undefined);
-    this.#current = { entry, wanted };
+    this.#state.begin(asked, call);
+    this.#current = { entry, wanted: call === undefined ? undefined : header };
   }
 
   #finish({ entry, wanted }: { readonly entry: Entry; readonly wanted: BatchHeader | undefined }): void {

@@ -127,8 +127,8 @@ export type ToNode =
   | { readonly kind: "watchCredit"; readonly watches: ArrayLike<number>; readonly bytes: ArrayLike<number> }
   | { readonly kind: "watchProgress"; readonly watch: CallId }
   /**
-   * The thread that `reader` belongs to has looked at so many bytes of answers to its reads. It is
-   * not answered.
+   * The thread that `reader` belongs to has looked at so many bytes of answers to its reads and
+   * writes. It is not answered.
    */
   | { readonly kind: "taken"; readonly reader: CallId; readonly bytes: number }
   /**

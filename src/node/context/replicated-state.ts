@@ -11,7 +11,7 @@ import type { SpaceRefusal } from "../../core/kv/commands/no-space.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
-import type { AccountsDoubt, FromNode, ToNode } from "./boundary.ts";
+import type { AccountsDoubt, CallId, FromNode, ToNode } from "./boundary.ts";
 import type { CallHandlers, CallKind } from "./call-table.ts";
 import type { PendingCalls } from "./node-part.ts";
 
@@ -98,7 +98,8 @@ export interface ReplicatedState extends PendingCalls {
   /** The revision that is compared with a read's minRevision. */
   readonly revision: number;
   readonly clockMs: number;
-  begin(entry: StateEntry, wantResults: boolean): void;
+  /** Begins to apply an entry. `call` waits for its results. Without a call, none are made. */
+  begin(entry: StateEntry, call: CallId | undefined): void;
   /**
    * Works on the entry, on up to this many records or commands. Returns true when the entry is
    * finished.
@@ -109,6 +110,8 @@ export interface ReplicatedState extends PendingCalls {
    * once.
    */
   results(): Uint8Array<ArrayBuffer>;
+  /** Results of this size are on their way to the thread of a call. */
+  onAnswered?(call: CallId, bytes: number): void;
   /**
    * Returns the reading of the lease clock at which something falls due next. An entry must then
    * carry that reading.

@@ -9,6 +9,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { growth, withoutGrowth, type SpaceRefusal } from "../../core/kv/commands/no-space.ts";
 import { growthCost, type GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import { boundBytes } from "../../core/bytes.ts";
+import { ANSWER_BYTES_KEPT_MAX } from "../../core/kv/limits.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../../core/kv/table/shared-reader.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -101,7 +102,6 @@ export class KvState implements ReplicatedState {
     const { machine, host, clock, random, watchersMax, answerBytesMax, history, turnRecordsMax, watchPartEvents } = options;
     this.#machine = machine;
     this.#answerBytesMax = answerBytesMax;
-    machine.kv.boundResults(answerBytesMax);
     this.#history = new HistoryKeeper(history, machine.kv);
     this.#host = host;
     this.#clock = clock;
@@ -144,7 +144,7 @@ export class KvState implements ReplicatedState {
       read: addRead,
       range: addRead,
       readTxn: addRead,
-      taken: ({ reader, bytes }) => this.#ranges.taken(reader, bytes),
+      taken: ({ reader, bytes }) => this.#ranges.unread.taken(reader, bytes),
       lease: addLeaseQuery,
       leases: addLeaseQuery,
       followAccounts: ({ call }) => this.#accounts.follow(call),
@@ -189,8 +189,11 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.clockMs;
   }
 
-  begin(entry: StateEntry, wantResults: boolean): void {
-    this.#machine.kv.begin(entry, wantResults);
+  begin(entry: StateEntry, call: CallId | undefined): void {
+    const { kv } = this.#machine;
+    const isShort = call !== undefined && this.#ranges.unread.isFarBehind(call);
+    kv.boundResults(isShort ? Math.min(this.#answerBytesMax, entry.count * ANSWER_BYTES_KEPT_MAX) : this.#answerBytesMax);
+    kv.begin(entry, call !== undefined);
   }
 
   step(recordsMax: number): boolean {
@@ -199,6 +202,10 @@ export class KvState implements ReplicatedState {
 
   results(): Uint8Array<ArrayBuffer> {
     return this.#machine.kv.results();
+  }
+
+  onAnswered(call: CallId, bytes: number): void {
+    this.#ranges.unread.sent(call, bytes);
   }
 
   nextDue(): number | undefined {
@@ -269,7 +276,6 @@ export class KvState implements ReplicatedState {
     this.#refusal = undefined;
     this.#machine.table.setShared(SHARED_OPEN, 0);
     this.#machine = machine;
-    machine.kv.boundResults(this.#answerBytesMax);
     this.#ranges.replace(machine.kv);
     this.#leases.replace(machine.kv);
     this.#maintenance.replace(machine.kv);

@@ -166,7 +166,7 @@ test("a thread that does not read its answers gets no further ones, waits withou
   ranges.expire(100_000);
   assert.equal(posted.filter(({ kind }) => kind === "failed").length, 0);
   while (callsOf(0) < 20) {
-    ranges.taken(1, 50_000);
+    ranges.unread.taken(1, 50_000);
     run();
   }
 });
@@ -205,7 +205,7 @@ test("reads that do not fit into one answer are returned to the caller, and are 
       const kv = reader.next();
       if (typeof kv === "object") found.push(Buffer.from(kv.key).toString());
     }
-    ranges.taken(id, answer.answers.length);
+    ranges.unread.taken(id, answer.answers.length);
     asked = answer.leftOut;
   }
   assert.deepEqual(

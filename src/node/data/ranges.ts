@@ -41,12 +41,13 @@ interface Reading {
 }
 
 export class Ranges {
+  /** Counts the answers to writes too. */
+  readonly unread: UnreadAnswers;
   readonly #post: (message: FromNode) => void;
   #machine: KvMachine;
   /** The number of calls that callers may have pending bounds this list. */
   #queue: Reading[] = [];
   readonly #scans = new ScanPins();
-  readonly #unread: UnreadAnswers;
   readonly #answerBytesMax: number;
   readonly #turnRecords: number;
   readonly #sliceRecords: number;
@@ -65,7 +66,7 @@ export class Ranges {
     this.#machine = machine;
     this.#post = post;
     this.#answerBytesMax = answerBytesMax;
-    this.#unread = new UnreadAnswers(answerBytesMax);
+    this.unread = new UnreadAnswers(answerBytesMax);
     this.#turnRecords = Math.min(TURN_RECORDS, turnRecordsMax);
     this.#sliceRecords = Math.min(SLICE_RECORDS, turnRecordsMax);
   }
@@ -81,16 +82,11 @@ export class Ranges {
 
   /** The state may be read now. The call is answered at the present revision or a later one. */
   add(call: RangeCall | TxnCall | PointsCall, now: number): void {
-    if (call.kind === "read" && this.#unread.roomFor(call.call) > 0) return this.#answer(call);
+    if (call.kind === "read" && this.unread.roomFor(call.call) > 0) return this.#answer(call);
     if (call.kind === "range") this.#scans.touch(call.pinned, now);
     const deadline = now + call.timeoutMs;
     this.#expireAt = Math.min(this.#expireAt, deadline);
     this.#queue.push({ call, deadline, reading: undefined });
-  }
-
-  /** The thread that `reader` belongs to has looked at so many bytes of answers. */
-  taken(reader: CallId, bytes: number): void {
-    this.#unread.taken(reader, bytes);
   }
 
   /** Reads for about the share of one turn. Returns true if there is more to do at once. */
@@ -104,7 +100,7 @@ export class Ranges {
     let at = 0;
     while (at < this.#queue.length && records > 0) {
       const one = this.#queue[at++]!;
-      if (this.#unread.roomFor(one.call.call) <= 0) {
+      if (this.unread.roomFor(one.call.call) <= 0) {
         held.push(one);
         continue;
       }
@@ -127,11 +123,11 @@ export class Ranges {
 
   #answer(call: PointsCall): void {
     const { reads, count, revision } = call;
-    const bytesMax = revision === 0 ? Math.max(this.#unread.roomFor(call.call), POINTS_BYTES_MIN) : this.#answerBytesMax;
+    const bytesMax = revision === 0 ? Math.max(this.unread.roomFor(call.call), POINTS_BYTES_MIN) : this.#answerBytesMax;
     const answers =
       revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
     if (!(answers instanceof Uint8Array)) return this.#fail(call.call, readRefusal(answers, revision));
-    this.#unread.sent(call.call, answers.length);
+    this.unread.sent(call.call, answers.length);
     // Keys of one revision are answered together or not at all.
     const leftOut = revision === 0 && answers.length >= bytesMax ? leftOutOf(reads, count, answers) : undefined;
     this.#post({ kind: "read", call: call.call, answers, ...(leftOut === undefined ? {} : { leftOut }) });
@@ -165,7 +161,7 @@ export class Ranges {
       );
       return;
     }
-    this.#unread.sent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
+    this.unread.sent(call.call, result instanceof Uint8Array ? result.length : result.kvs.length);
     if (call.kind === "readTxn" || result instanceof Uint8Array) {
       this.#post({ kind: "written", call: call.call, results: result as Uint8Array });
       return;
@@ -219,7 +215,7 @@ export class Ranges {
     let next = Number.POSITIVE_INFINITY;
     this.#queue = this.#queue.filter((one) => {
       // A range does not time out while it waits for its caller's thread to read earlier answers.
-      const isHeld = this.#unread.roomFor(one.call.call) <= 0;
+      const isHeld = this.unread.roomFor(one.call.call) <= 0;
       if (one.deadline > now || isHeld) {
         next = Math.min(next, isHeld ? now + HELD_MS : one.deadline);
         return true;

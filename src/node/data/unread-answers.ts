@@ -1,7 +1,8 @@
 /**
- * Counts the bytes of answers to reads that each thread was sent and has not looked at. A request
- * for a large value is short. Without this bound, the answers could fill the memory if a thread is
- * slower than the node.
+ * Counts the bytes of answers that each thread was sent and has not looked at. A request for a
+ * large value is short. Without this bound, the answers could fill the memory if a thread is slower
+ * than the node. Reads wait for room. Writes cannot wait, because all later entries would wait with
+ * them. So their answers become short instead.
  */
 import { ownerOf } from "../context/call-ids.ts";
 import type { CallId } from "../context/boundary.ts";
@@ -21,6 +22,14 @@ export class UnreadAnswers {
    */
   roomFor(call: CallId): number {
     return this.#bytesMax - (this.#bytes.get(ownerOf(call)) ?? 0);
+  }
+
+  /**
+   * Tells whether the thread of this call lacks room even for long answers to its writes. That takes
+   * twice the bound. So reads, which stop at the bound, do not cost a write its answer.
+   */
+  isFarBehind(call: CallId): boolean {
+    return this.roomFor(call) < -this.#bytesMax;
   }
 
   sent(call: CallId, bytes: number): void {

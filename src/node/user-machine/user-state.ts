@@ -114,7 +114,8 @@ export class UserState implements ReplicatedState {
     return this.#clockMs;
   }
 
-  begin(entry: StateEntry, wantResults: boolean): void {
+  begin(entry: StateEntry, call: CallId | undefined): void {
+    const wantResults = call !== undefined;
     this.#entry = entry;
     this.#wantResults = wantResults;
     this.#clockMs = Math.max(this.#clockMs, entry.clockMs);

@@ -59,6 +59,8 @@ export class HttpFront {
     readonly bodiesBytesMax: number;
     /** The memory for answers that clients of HTTP/1.1 and WebSockets have not read. */
     readonly answersBytesMax: number;
+    /** Collects the garbage of this thread when it is time. */
+    readonly collect: (() => void) | undefined;
     readonly onFault: FaultListener;
   }) {
     const { methods, options, clientUrls, bodiesBytesMax, answersBytesMax, onFault } = parts;
@@ -68,7 +70,7 @@ export class HttpFront {
     this.#gateway = options.http?.gateway === false ? undefined : new Gateway(methods, options.requestBytesMax, onFault);
     this.#guard = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
     this.#bodies = new BodyBudget(JSON_FACTOR * options.requestBytesMax, bodiesBytesMax);
-    this.#answers = new UnsentAnswers(Math.ceil(answersBytesMax * JSON_SHARE));
+    this.#answers = new UnsentAnswers(Math.ceil(answersBytesMax * JSON_SHARE), parts.collect);
     this.#webSockets = new WebSockets(this.#answers);
   }
 

@@ -32,12 +32,16 @@ export class UnsentAnswers {
   readonly bytesMax: number;
   bytes = 0;
   readonly #holders = new Set<UnsentAnswer>();
+  readonly #onAdded: (() => void) | undefined;
 
-  constructor(bytesMax: number) {
+  /** `onAdded` is called before each write to a client. */
+  constructor(bytesMax: number, onAdded?: () => void) {
     this.bytesMax = bytesMax;
+    this.#onAdded = onAdded;
   }
 
   change(answer: UnsentAnswer, bytes: number): void {
+    if (bytes > 0) this.#onAdded?.();
     answer.bytes += bytes;
     this.bytes += bytes;
     if (answer.bytes === 0) this.#holders.delete(answer);

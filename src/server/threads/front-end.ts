@@ -11,6 +11,7 @@ import type { Engine } from "../../client/engine.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { RpcServer } from "../../rpc/index.ts";
 import { CallCounts, createCallCounts } from "../call-counts.ts";
+import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { RareLines } from "../../host/rare-lines.ts";
 import type { FaultListener } from "../http/gateway-call.ts";
 import { HttpFront, JSON_FACTOR } from "../http/http-front.ts";
@@ -72,6 +73,9 @@ export class FrontEnd {
       if (times > 0) log("error", "a client's call has failed because of a fault in this server", { method, error, times });
     };
     const backend = engineBackend(engine, place.frontEnds);
+    // Each long answer leaves several copies of itself behind, above all as JSON.
+    const collect = createBufferCollector();
+    backend.internals.context.calls.onTaken = collect;
     const logins = new Logins(backend.internals.gate, options.auth, { frontEnds: place.frontEnds, log });
     this.#api = createApi(backend, logins, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
     this.counts = place.counts ?? createCallCounts(this.#api.methods.length, place.frontEnds);
@@ -95,6 +99,7 @@ export class FrontEnd {
       clientUrls,
       bodiesBytesMax: memory.requestsBytesMax,
       answersBytesMax: memory.answersBytesMax,
+      collect,
       onFault,
     });
     this.#http1 = options.http === undefined ? undefined : this.#createHttp1();

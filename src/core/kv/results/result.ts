@@ -59,6 +59,9 @@ const FLAG_SUCCEEDED = 2;
  */
 export const FLAG_RESULT_CUT = 4;
 
+/** A ByteWriter may begin with this much room, so such a buffer is not worth a copy. */
+const SPARE_BYTES_MAX = 65_536;
+
 /** Writes results. Each machine has one such object and uses it again for each entry. */
 export class ResultWriter {
   readonly #writer: ByteWriter = new ByteWriter();
@@ -271,7 +274,9 @@ export class ResultWriter {
 
   /** Returns the results so far, in an ArrayBuffer of their own whose end may be unused. */
   take(): Uint8Array<ArrayBuffer> {
-    return this.#writer.take();
+    const results = this.#writer.take();
+    // An answer that was cut leaves a large buffer behind, and results count only by their length.
+    return results.buffer.byteLength > 2 * results.length + SPARE_BYTES_MAX ? results.slice() : results;
   }
 
   /** Removes results that nobody has taken. */
