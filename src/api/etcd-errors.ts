@@ -69,7 +69,7 @@ export const ETCD_ERRORS = {
   wrongDowngradeVersion: [3, "etcdserver: wrong downgrade target version format"],
   invalidDowngradeVersion: [3, "etcdserver: invalid downgrade target version"],
   // Etcd does not have this error, because it does not bound its answers.
-  answerTooLarge: [8, "etcdserver: done, but the previous values exceed what one answer may hold"],
+  answerTooLarge: [8, "etcdserver: done, but the values that were asked for exceed what one answer may hold"],
   // Etcd sends these with the code UNKNOWN, and clients expect that.
   recipeLeaseNotFound: [2, "etcdserver: requested lease not found"],
   recipeEmptyKey: [2, "etcdserver: key is not provided"],

@@ -256,27 +256,17 @@ export function encodeDeleteResponse(heads: Heads, revision: number, deleted: nu
   return buffer;
 }
 
-/**
- * Encodes a TxnResponse. `responses` are its encoded fields `responses`. The header is empty if
- * `heads` is undefined, as in a nested transaction.
- */
+/** Encodes a TxnResponse. `responses` are the parts of its encoded fields `responses`. */
 export function encodeTxnResponse(
-  heads: Heads | undefined,
+  heads: Heads,
   revision: number,
   succeeded: boolean,
   responses: readonly Uint8Array[],
 ): Uint8Array {
   let bytes = 0;
   for (const response of responses) bytes += response.length;
-  const buffer = Buffer.allocUnsafe((heads?.size(revision) ?? 2) + (succeeded ? 2 : 0) + bytes);
-  let at: number;
-  if (heads === undefined) {
-    buffer[0] = 0x0a;
-    buffer[1] = 0;
-    at = 2;
-  } else {
-    at = heads.write(buffer, 0, revision);
-  }
+  const buffer = Buffer.allocUnsafe(heads.size(revision) + (succeeded ? 2 : 0) + bytes);
+  let at = heads.write(buffer, 0, revision);
   if (succeeded) {
     buffer[at++] = 0x10;
     buffer[at++] = 1;

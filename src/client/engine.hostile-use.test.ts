@@ -543,7 +543,7 @@ test("a thread that does not look at the answers to its writes gets only short o
       while ((await engine.get("done", { consistency: "eventual" })) === undefined) assert.ok(performance.now() < until);
 
       const refusals = (await long).flatMap((one) => (one.status === "rejected" ? [one.reason as unknown] : []));
-      // Twice 64 MiB have room for 26 answers.
+      // 96 MiB have room for 20 answers.
       assert.ok(refusals.length >= 70 && refusals.length < 100, `${refusals.length} refusals`);
       for (const error of refusals)
         assert.ok(EngineError.is(error, "OVERLOADED") && error.details.limit === "answerBytes" && error.mayHaveApplied);

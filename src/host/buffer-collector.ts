@@ -17,13 +17,15 @@ const SHARE = 16;
  */
 const HEAP_BYTES_MAX = 96 << 20;
 
+type Gc = (options?: { readonly type: "minor" }) => void;
+
 /**
  * Returns a function that must be called often. It takes a microsecond, and collects when it is
  * time. Returns undefined if the process has so much memory that V8 does this early enough.
  */
 export function createBufferCollector(bytesMax: number = usableMemory() / SHARE): (() => void) | undefined {
   if (bytesMax >= V8_BYTES) return undefined;
-  let collect: (() => void) | undefined;
+  let collect: Gc | undefined;
   let least = Number.POSITIVE_INFINITY;
   return () => {
     const { external_memory: bytes, used_heap_size: heapBytes } = getHeapStatistics();
@@ -31,15 +33,17 @@ export function createBufferCollector(bytesMax: number = usableMemory() / SHARE)
     if (bytes - least < bytesMax || heapBytes > HEAP_BYTES_MAX) return;
     collect ??= findGc();
     collect?.();
+    // V8 frees dead buffers in another thread, which may have to wait for a core. A small collection finishes that work.
+    collect?.({ type: "minor" });
     least = getHeapStatistics().external_memory;
   };
 }
 
 /** Returns V8's function `gc`, or undefined if another thread has reset the flag in between. */
-function findGc(): (() => void) | undefined {
+function findGc(): Gc | undefined {
   // The flag matters only to contexts that are created while it is set.
   setFlagsFromString("--expose-gc");
-  const gc = runInNewContext("globalThis.gc") as (() => void) | undefined;
+  const gc = runInNewContext("globalThis.gc") as Gc | undefined;
   setFlagsFromString("--no-expose-gc");
   return gc;
 }

@@ -174,6 +174,10 @@ const READ = [0x12, 2 + MANY.length, 0x0a, MANY.length, ...MANY];
 /** These reads have 7 MB, so they fill the answer to a batch. */
 const READ_SIX = Array.from({ length: 6 }, () => READ).flat();
 const PUT = [0x12, 5, 0x12, 3, 0x0a, 1, 0x78];
+const READ_JSON = { request_range: { key: btoa("k1"), range_end: btoa("k11") } };
+const TXN_JSON = JSON.stringify({
+  success: [{ request_put: { key: btoa("x") } }, ...Array.from({ length: 6 }, () => READ_JSON)],
+});
 const ALL_JSON = JSON.stringify({ key: "AA==", range_end: "AA==" });
 
 /** Returns a field of a message. The tag says that the field has a length. */
@@ -224,6 +228,24 @@ function askInTurns(path: string, message: readonly number[]): Attack {
   };
 }
 
+/** Returns operations whose long reads lie in nested transactions. */
+function nested(depth: number): Buffer {
+  return depth === 0 ? Buffer.from(READ_SIX) : field(0x12, field(0x22, nested(depth - 1)));
+}
+
+/** Gives a lease 6 MB of keys, and asks for them again and again. */
+function askForLeaseKeys(context: TestContext, address: string, seen: Seen): void {
+  const send = (path: string, body: object): Promise<Response> =>
+    fetch(`http://${address}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
+  const go = async (): Promise<void> => {
+    await send("lease/grant", { ID: 7, TTL: 10_000 });
+    // oxlint-disable-next-line no-await-in-loop -- one behind the other
+    for (let i = 0; i < 190; i++) await send("kv/put", { key: btoa(`${i}${LONG.toString()}`), lease: 7 });
+    askAll("/etcdserverpb.Lease/LeaseTimeToLive", [0x08, 7, 0x10, 1])(context, address, seen);
+  };
+  go().catch(() => {});
+}
+
 /** Writes large values and deletes them again, and never reads the previous values. */
 function deleteAll(context: TestContext, address: string, seen: Seen): void {
   const body = new Uint8Array(150_000);
@@ -270,6 +292,13 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
   "transactions that read much": askAll("/etcdserverpb.KV/Txn", READ),
   "transactions that write, and read much": askAll("/etcdserverpb.KV/Txn", [...PUT, ...READ]),
   "transactions that write, each in a batch of its own": askInTurns("/etcdserverpb.KV/Txn", [...PUT, ...READ_SIX]),
+  "nested transactions that write": askInTurns("/etcdserverpb.KV/Txn", [...PUT, ...nested(14)]),
+  "transactions over HTTP/1.1 that write, and read much": askHttp1(post("/v3/kv/txn", TXN_JSON), {
+    connections: CONNECTIONS * CALLS,
+    calls: 1,
+    answerBytes: 1,
+  }),
+  "the keys of a lease": askForLeaseKeys,
   "deletions with all previous values": deleteAll,
   "scans of d-engine's own protocol": askAll("/d_engine.client.RaftClientService/HandleClientScan", [0x12, 1, 0x6b]),
   "lists over HTTP/1.1, several at once on a connection": askHttp1(get("/kv/?prefix")),
@@ -322,10 +351,11 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
 
 test(
   "clients that do not read answers or finish requests cannot exhaust the memory of a small process",
-  { skip, timeout: 900_000 },
+  // Each attack has a server of its own, and most of its time is waiting.
+  { skip, timeout: 900_000, concurrency: 2 },
   async (all) => {
-    for (const [name, attack] of Object.entries(ATTACKS)) {
-      await all.test(name, async (context) => {
+    const tests = Object.entries(ATTACKS).map(([name, attack]) =>
+      all.test(name, async (context) => {
         const { address, peakMb } = await start(context);
         const seen = new Seen();
         const look = attack(context, address, seen);
@@ -353,8 +383,9 @@ test(
           if (status !== 200) await setTimeout(500);
         }
         assert.equal(status, 200);
-      });
-    }
+      }),
+    );
+    await Promise.all(tests);
   },
 );
 

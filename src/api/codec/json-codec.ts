@@ -12,6 +12,11 @@ import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, NESTING_MAX } from "./message-codec.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
+/** A field of bytes counts as long from this size on. */
+const LONG_BYTES = 1_024;
+/** Holds the place of a long field in a text. Base64 has no such character. */
+const LONG_MARK = "~";
+
 type Json = string | number | boolean | null | readonly Json[] | { readonly [name: string]: Json };
 
 interface JsonField {
@@ -149,7 +154,7 @@ export function messageFromJson<Name extends MessageName>(name: Name, json: unkn
  * Returns the JSON of a message. The message must come from its decoder, or have the fields of its
  * type.
  */
-export function messageToJson(name: MessageName, message: object): Json {
+export function messageToJson(name: MessageName, message: object, textOf: (bytes: Uint8Array) => string = base64Of): Json {
   const json: Record<string, Json> = {};
   const given = message as Readonly<Record<string, unknown>>;
   for (const [field, row] of fieldsOf(name)) {
@@ -158,12 +163,43 @@ export function messageToJson(name: MessageName, message: object): Json {
     const type = fieldTypeOf(row);
     if (type.label === "repeated") {
       const values = value as readonly unknown[];
-      if (values.length > 0) json[field] = values.map((one) => scalarToJson(type, one));
+      if (values.length > 0) json[field] = values.map((one) => scalarToJson(type, one, textOf));
     } else if (type.kind === "message" || type.label === "optional" || row[2] !== undefined || !isDefault(type, value)) {
-      json[field] = scalarToJson(type, value);
+      json[field] = scalarToJson(type, value, textOf);
     }
   }
   return json;
+}
+
+/**
+ * Returns the JSON text of a message as bytes. Long fields of bytes are written straight into it.
+ * As texts, they would be in memory three more times.
+ */
+export function messageToJsonBytes(name: MessageName, message: object): Uint8Array {
+  const long: Uint8Array[] = [];
+  const json = messageToJson(name, message, (bytes) => {
+    if (bytes.length < LONG_BYTES) return base64Of(bytes);
+    long.push(bytes);
+    return LONG_MARK;
+  });
+  const text = JSON.stringify(json);
+  if (long.length === 0) return Buffer.from(text);
+  const parts = text.split(LONG_MARK);
+  // A field of text may have the mark in it too.
+  if (parts.length !== long.length + 1) return Buffer.from(JSON.stringify(messageToJson(name, message)));
+  let length = Buffer.byteLength(text);
+  for (const bytes of long) length += 4 * Math.ceil(bytes.length / 3) - LONG_MARK.length;
+  const all = Buffer.allocUnsafe(length);
+  let at = 0;
+  for (const [i, part] of parts.entries()) {
+    at += all.write(part, at);
+    if (i < long.length) at += all.write(base64Of(long[i]!), at, "latin1");
+  }
+  return all;
+}
+
+function base64Of(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
 }
 
 function isDefault(type: FieldType, value: unknown): boolean {
@@ -172,18 +208,16 @@ function isDefault(type: FieldType, value: unknown): boolean {
   return value === "" || value === false || value === 0;
 }
 
-function scalarToJson(type: FieldType, value: unknown): Json {
+function scalarToJson(type: FieldType, value: unknown, textOf: (bytes: Uint8Array) => string): Json {
   if (type.isId) {
     const id = BigInt(`0x${value as string}`);
     return (type.kind === "int64" ? BigInt.asIntN(64, id) : id).toString();
   }
   switch (type.kind) {
-    case "bytes": {
-      const bytes = value as Uint8Array;
-      return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("base64");
-    }
+    case "bytes":
+      return textOf(value as Uint8Array);
     case "message":
-      return messageToJson(type.name as MessageName, value as object);
+      return messageToJson(type.name as MessageName, value as object, textOf);
     case "int64":
     case "uint64":
       return String(value);

@@ -105,6 +105,8 @@ export function stand(
       (reader): Candidacy => {
         const { revision, succeeded } = reader;
         if (succeeded) return { key, createRevision: revision, value, revision, isNew: true };
+        // Other answers have taken the room. Nothing was written, so the client may ask again.
+        if (reader.cut) throw etcdError("tooManyRequests");
         const answers = reader.answers();
         answers.next();
         const kv = answers.kv()!;

@@ -26,6 +26,9 @@ type CompareMessage = ProtoMessage<"etcdserverpb.Compare">;
 
 /** The tag of TxnResponse.responses. */
 const RESPONSE = 0x1a;
+/** A nested TxnResponse begins with an empty header, and with `succeeded` if that is true. */
+const NESTED_FAILED = Uint8Array.of(0x0a, 0);
+const NESTED_SUCCEEDED = Uint8Array.of(0x0a, 0, 0x10, 1);
 const NOTHING = new Uint8Array(0);
 const RESULTS: readonly CompareResult[] = ["equal", "greater", "less", "not"];
 const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"] as const;
@@ -191,31 +194,27 @@ function responseOf(op: OpMessage, answers: TxnAnswerReader): readonly Uint8Arra
   answers.next();
   const { revision } = answers;
   const { request_range: range, request_put: put, request_delete_range: deletion, request_txn: nested } = op;
-  if (range !== undefined) return responseField(0x0a, rangeResponse(range, answers));
-  if (put !== undefined) return responseField(0x12, encodePutResponse(INNER_HEADS, revision, answers.kv()));
+  if (range !== undefined) return responseField(0x0a, [rangeResponse(range, answers)]);
+  if (put !== undefined) return responseField(0x12, [encodePutResponse(INNER_HEADS, revision, answers.kv())]);
   if (deletion !== undefined) {
-    return responseField(0x1a, encodeDeleteResponse(INNER_HEADS, revision, answers.number, answers.kvs()));
+    return responseField(0x1a, [encodeDeleteResponse(INNER_HEADS, revision, answers.number, answers.kvs())]);
   }
   const { succeeded } = answers;
   const ops = (succeeded ? nested?.success : nested?.failure) ?? [];
-  const inner = encodeTxnResponse(
-    undefined,
-    0,
-    succeeded,
-    ops.flatMap((one) => responseOf(one, answers)),
-  );
-  return responseField(0x22, inner);
+  return responseField(0x22, [succeeded ? NESTED_SUCCEEDED : NESTED_FAILED, ...ops.flatMap((one) => responseOf(one, answers))]);
 }
 
 /** Returns the parts of a field whose ResponseOp has `response` under `tag`. The response may be long, so it is not copied. */
-function responseField(tag: number, response: Uint8Array): readonly Uint8Array[] {
-  const opBytes = 1 + varintBytes(response.length) + response.length;
-  const head = Buffer.allocUnsafe(1 + varintBytes(opBytes) + opBytes - response.length);
+function responseField(tag: number, response: readonly Uint8Array[]): readonly Uint8Array[] {
+  let bytes = 0;
+  for (const part of response) bytes += part.length;
+  const opBytes = 1 + varintBytes(bytes) + bytes;
+  const head = Buffer.allocUnsafe(1 + varintBytes(opBytes) + opBytes - bytes);
   head[0] = RESPONSE;
   const at = writeVarint(head, 1, opBytes);
   head[at] = tag;
-  writeVarint(head, at + 1, response.length);
-  return [head, response];
+  writeVarint(head, at + 1, bytes);
+  return [head, ...response];
 }
 
 function rangeResponse(range: ProtoMessage<"etcdserverpb.RangeRequest">, answers: TxnAnswerReader): Uint8Array {

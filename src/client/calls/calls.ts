@@ -13,6 +13,7 @@ import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { EngineError, fromWire } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/boundary.ts";
+import { unreadBytesOf } from "../../node/context/call-table.ts";
 import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 import { reserveOf, reserveOfWrite } from "./reserves.ts";
 
@@ -237,9 +238,7 @@ export class Calls extends CallSender {
 
   /** Counts the bytes of answers. The node sends no more of them than this thread looks at. */
   #take(message: FromNode & { readonly call: CallId }): void {
-    if (message.kind === "read") this.#takenBytes += message.answers.length;
-    else if (message.kind === "range") this.#takenBytes += message.kvs.length;
-    else if (message.kind === "written") this.#takenBytes += message.results.length;
+    this.#takenBytes += unreadBytesOf(message);
     if (this.#takenBytes < TAKEN_BYTES) return;
     this.tell({ kind: "taken", reader: message.call, bytes: this.#takenBytes });
     this.#takenBytes = 0;

@@ -63,11 +63,14 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
  * The packed bytes of each kind of answer. They move to the caller's thread with it, and are not
  * copied.
  */
-const ANSWER_BYTES: { readonly [K in FromNode["kind"]]?: (answer: Extract<FromNode, { readonly kind: K }>) => Uint8Array } = {
+const ANSWER_BYTES: {
+  readonly [K in FromNode["kind"]]?: (answer: Extract<FromNode, { readonly kind: K }>) => Uint8Array | undefined;
+} = {
   written: ({ results }) => results,
   read: ({ answers }) => answers,
   answers: ({ answers }) => answers,
   range: ({ kvs }) => kvs,
+  lease: ({ found }) => found?.keys,
   watched: ({ bytes }) => bytes,
   backup: ({ bytes }) => bytes,
 };
@@ -91,5 +94,15 @@ export function bytesOfCall(call: ToNode): Uint8Array | undefined {
 }
 
 export function bytesOfAnswer(answer: FromNode): Uint8Array | undefined {
-  return (ANSWER_BYTES[answer.kind] as ((answer: FromNode) => Uint8Array) | undefined)?.(answer);
+  return (ANSWER_BYTES[answer.kind] as ((answer: FromNode) => Uint8Array | undefined) | undefined)?.(answer);
+}
+
+/** Returns the bytes with which an answer counts until its thread has looked at it (data/unread-answers.ts). */
+export function unreadBytesOf(answer: FromNode): number {
+  if (answer.kind === "written") return answer.results.length;
+  if (answer.kind === "read") return answer.answers.length;
+  if (answer.kind === "range") return answer.kvs.length;
+  if (answer.kind === "lease") return answer.found?.keys.length ?? 0;
+  // The id of a lease has eight bytes.
+  return answer.kind === "leases" ? 8 * answer.count : 0;
 }

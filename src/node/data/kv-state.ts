@@ -9,7 +9,6 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { growth, withoutGrowth, type SpaceRefusal } from "../../core/kv/commands/no-space.ts";
 import { growthCost, type GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import { boundBytes } from "../../core/bytes.ts";
-import { ANSWER_BYTES_KEPT_MAX } from "../../core/kv/limits.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SharedTableGrowth, SharedTableHandle } from "../../core/kv/table/shared-reader.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -116,6 +115,7 @@ export class KvState implements ReplicatedState {
       clockMs: () => host.leaseClock(),
       post,
       answerBytesMax,
+      unread: this.#ranges.unread,
     });
     this.#keeper = new Keeper({ clock, write: (write) => host.write(write), post });
     this.#accounts = new AccountFollowers(host, machine);
@@ -192,7 +192,8 @@ export class KvState implements ReplicatedState {
   begin(entry: StateEntry, call: CallId | undefined): void {
     const { kv } = this.#machine;
     const isShort = call !== undefined && this.#ranges.unread.isFarBehind(call);
-    kv.boundResults(isShort ? Math.min(this.#answerBytesMax, entry.count * ANSWER_BYTES_KEPT_MAX) : this.#answerBytesMax);
+    // Each command still has room for a short answer.
+    kv.boundResults(isShort ? 0 : this.#answerBytesMax);
     kv.begin(entry, call !== undefined);
   }
 

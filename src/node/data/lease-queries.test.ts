@@ -9,6 +9,7 @@ import { createTable } from "../../core/kv/table/packed-table.ts";
 import { EngineError } from "../../errors.ts";
 import type { FromNode } from "../context/boundary.ts";
 import { LeaseReads, type LeaseCall } from "./lease-queries.ts";
+import { UnreadAnswers } from "./unread-answers.ts";
 
 const text = new TextEncoder();
 const LEASE = "00000000000000ab";
@@ -32,11 +33,23 @@ function machineWith(keys: number): KvMachine {
   return machine;
 }
 
-function setUp(machine: KvMachine): { readonly reads: LeaseReads; readonly posted: FromNode[]; readonly time: { now: number } } {
+function setUp(machine: KvMachine): {
+  readonly reads: LeaseReads;
+  readonly posted: FromNode[];
+  readonly time: { now: number };
+  readonly unread: UnreadAnswers;
+} {
   const posted: FromNode[] = [];
   const time = { now: 0 };
-  const reads = new LeaseReads({ machine, now: () => time.now, clockMs: () => 2_500, post: (message) => posted.push(message) });
-  return { reads, posted, time };
+  const unread = new UnreadAnswers(1 << 20);
+  const reads = new LeaseReads({
+    machine,
+    now: () => time.now,
+    clockMs: () => 2_500,
+    post: (message) => posted.push(message),
+    unread,
+  });
+  return { reads, posted, time, unread };
 }
 
 const get = (call: number, keys = true, lease = LEASE): LeaseCall => ({
@@ -60,6 +73,19 @@ test("a lease with many keys is read in slices, and its remaining time follows t
   assert.deepEqual([answer.found.ttlMs, answer.found.remainingMs, answer.found.count], [5_000, 3_500, 3_000]);
   const keys = unpackLeaseKeys(answer.found.keys, answer.found.count).map((key) => new TextDecoder().decode(key));
   assert.deepEqual(keys, keys.toSorted());
+});
+
+test("the keys of a lease wait for a thread that is behind, and questions without keys pass them", () => {
+  const { reads, posted, unread } = setUp(machineWith(3_000));
+  unread.sent(1, unread.roomFor(1) - 1);
+  for (const call of [get(1), get(2), get(3, false)]) reads.add(call, 0);
+  const answered = (): readonly unknown[] => {
+    while (reads.step());
+    return posted.map((answer) => answer.kind === "lease" && answer.call);
+  };
+  assert.deepEqual(answered(), [1, 3]);
+  unread.taken(1, 1 << 20);
+  assert.deepEqual(answered(), [1, 3, 2]);
 });
 
 test("all leases are listed in the order in which they expire, and no turn sorts many of them", () => {

@@ -10,6 +10,8 @@ import { LeaseListing, type LeaseReading } from "../../core/kv/reads/lease-reads
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
+import { unreadBytesOf } from "../context/call-table.ts";
+import type { UnreadAnswers } from "./unread-answers.ts";
 
 const SLICE_RECORDS = 500;
 /** The share of a listing in one slice. It takes less than a millisecond. */
@@ -32,6 +34,8 @@ export interface LeaseReadsOptions {
   post(message: FromNode): void;
   /** Bounds the keys in one answer. Default: ANSWER_BYTES_MAX. */
   readonly answerBytesMax?: number;
+  /** Long answers wait until their thread has looked at earlier ones. */
+  readonly unread: UnreadAnswers;
 }
 
 export class LeaseReads {
@@ -59,16 +63,27 @@ export class LeaseReads {
   step(): boolean {
     if (this.#queue.length === 0) return false;
     const now = this.#options.now();
+    const held: Waiting[] = [];
     let taken = 0;
     while (taken < this.#queue.length) {
       const waiting = this.#queue[taken]!;
       if (now >= waiting.deadline) this.#timeOut(waiting);
+      else if (this.#mustWait(waiting)) held.push(waiting);
       else if (!this.#answer(waiting)) break;
       taken++;
       if (this.#options.now() - now >= TURN_MS_MAX) break;
     }
-    this.#queue.splice(0, taken);
-    return this.#queue.length > 0 && !this.#machine.applying;
+    this.#queue = held.concat(this.#queue.slice(taken));
+    return this.#queue.length > held.length && !this.#machine.applying;
+  }
+
+  #mustWait({ call, reading }: Waiting): boolean {
+    return reading === undefined && (call.kind === "leases" || call.keys) && this.#options.unread.roomFor(call.call) <= 0;
+  }
+
+  #post(answer: FromNode & { readonly kind: "lease" | "leases" }): void {
+    this.#options.unread.sent(answer.call, unreadBytesOf(answer));
+    this.#options.post(answer);
   }
 
   /** Returns true once the call is answered. */
@@ -86,7 +101,7 @@ export class LeaseReads {
     }
     if (waiting.reading instanceof LeaseListing) {
       if (!waiting.reading.step(SLICE_COMPARISONS)) return false;
-      this.#options.post({ kind: "leases", call: call.call, ...waiting.reading.result() });
+      this.#post({ kind: "leases", call: call.call, ...waiting.reading.result() });
       return true;
     }
     if (!waiting.reading.step(SLICE_RECORDS)) return false;
@@ -104,7 +119,7 @@ export class LeaseReads {
     }
     const { ttlMs, dueMs, keys, count } = answer;
     const remainingMs = Math.min(ttlMs, Math.max(0, dueMs - this.#options.clockMs()));
-    this.#options.post({ kind: "lease", call: call.call, found: { ttlMs, remainingMs, keys, count } });
+    this.#post({ kind: "lease", call: call.call, found: { ttlMs, remainingMs, keys, count } });
     return true;
   }
 

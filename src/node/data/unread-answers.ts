@@ -26,10 +26,10 @@ export class UnreadAnswers {
 
   /**
    * Tells whether the thread of this call lacks room even for long answers to its writes. That takes
-   * twice the bound. So reads, which stop at the bound, do not cost a write its answer.
+   * half as much again as the bound, because reads alone often reach the bound.
    */
   isFarBehind(call: CallId): boolean {
-    return this.roomFor(call) < -this.#bytesMax;
+    return this.roomFor(call) < -this.#bytesMax / 2;
   }
 
   sent(call: CallId, bytes: number): void {

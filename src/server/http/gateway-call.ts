@@ -314,8 +314,13 @@ export async function writeLong(call: HttpCall, name: MessageName, message: Long
 }
 
 /** Returns a response as JSON. */
-export function jsonOf(name: MessageName, answer: ServiceAnswer<MessageName>): object {
-  return messageToJson(name, answer instanceof Uint8Array ? decodeProto(name, answer) : answer) as object;
+function jsonOf(name: MessageName, answer: ServiceAnswer<MessageName>): object {
+  return messageToJson(name, decodedAnswer(name, answer)) as object;
+}
+
+/** Returns a response as a message, also if its handler has encoded it. */
+export function decodedAnswer(name: MessageName, answer: ServiceAnswer<MessageName>): object {
+  return answer instanceof Uint8Array ? decodeProto(name, answer) : answer;
 }
 
 /**

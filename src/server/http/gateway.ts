@@ -3,7 +3,7 @@
  * answered in lines with one object each. Over a WebSocket, each message is a request or a line.
  * The gateway calls the same handlers as gRPC.
  */
-import { messageFromJson, parseJson } from "../../api/codec/json-codec.ts";
+import { messageFromJson, messageToJsonBytes, parseJson } from "../../api/codec/json-codec.ts";
 import { encodeProto } from "../../api/codec/message-codec.ts";
 import { MalformedMessage } from "../../api/codec/malformed-message.ts";
 import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
@@ -15,7 +15,7 @@ import {
   GatewayCall,
   httpStatusOf,
   isFault,
-  jsonOf,
+  decodedAnswer,
   writeLong,
   type FaultListener,
 } from "./gateway-call.ts";
@@ -111,7 +111,7 @@ export class Gateway {
         | ServiceAnswer<MessageName>
         | LongMessage;
       if (response instanceof LongMessage) await respondLong(method, call, { response, signal: context.signal });
-      else call.respond(200, JSON_TYPE, JSON.stringify(jsonOf(method.response, response)));
+      else call.respond(200, JSON_TYPE, messageToJsonBytes(method.response, decodedAnswer(method.response, response)));
     } catch (error) {
       if (isFault(error)) this.#onFault(error, method.method.path);
       refuse(call, error);

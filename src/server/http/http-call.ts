@@ -152,7 +152,7 @@ class Http1Call extends Http1Head implements HttpCall {
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
     // After the response has closed, nobody would give these bytes back.
     if (this.#response.destroyed) return;
-    const bytes = Buffer.from(body);
+    const bytes = ownBytesOf(body);
     this.#unsent.add(bytes.length);
     this.#response.writeHead(status, { ...headers, "content-length": String(bytes.length) });
     this.#response.end(this.method === "HEAD" ? undefined : bytes);
@@ -258,7 +258,7 @@ export class Http2Call implements HttpCall {
   }
 
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
-    const bytes = Buffer.from(body);
+    const bytes = ownBytesOf(body);
     this.#exchange.respond(
       status,
       { ...headers, "content-length": String(bytes.length) },
@@ -294,4 +294,9 @@ export class Http2Call implements HttpCall {
 
   /** Over HTTP/2 every request ends like this, and a connection that ends is gone. */
   onHalfClosed(): void {}
+}
+
+/** Copies a view, because it would keep its whole buffer in memory until the client has read it. */
+function ownBytesOf(body: string | Uint8Array): Uint8Array {
+  return typeof body === "string" || body.length < body.buffer.byteLength ? Buffer.from(body) : body;
 }

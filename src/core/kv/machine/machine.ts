@@ -604,6 +604,7 @@ export class KvMachine {
       if (this.#wantResults) this.#resultWriter.refuse(commands.op, this.#currentRevision, fault, undefined);
       return true;
     }
+    if (this.#wantAll && !this.#sessions.isUnderWay) this.#resultWriter.beginAnswer(true, false);
     this.#judging.begin(commands, this.#caller);
     if (!this.#judging.isUnderWay) this.#runJudged(entry, command);
     return true;

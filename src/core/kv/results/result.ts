@@ -87,9 +87,9 @@ export class ResultWriter {
   }
 
   /**
-   * Begins the result of a command that belongs to a session.
+   * Begins the result of a command. A short one always fits, whatever the commands before have read.
    *
-   * Whether the session remembers the result depends on its length. Every member must decide this
+   * Whether a session remembers the result depends on its length. Every member must decide this
    * in the same way, but other members may not have the results before it. So there is always room
    * for a result that is short enough to be remembered. If `isWanted` is false, there is no more
    * room than that, because the result is only remembered. If `isPlain` is true, the result has no
@@ -282,6 +282,7 @@ export class ResultWriter {
   /** Removes results that nobody has taken. */
   clear(): void {
     this.#writer.length = 0;
+    this.bytesMax = this.#allBytesMax;
   }
 
   #open(op: number, refusal: number): void {
