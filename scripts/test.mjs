@@ -91,7 +91,11 @@ async function runFiles(files, concurrency, totals, minutesMax = FILE_MINUTES_MA
 async function runInBackground(files, totals) {
   if (files.length === 0) return;
   let theirs = { ...noTotals(), failed: 1, failures: ["the simulations ended without a count"] };
-  const child = fork(THIS_FILE, files).on("message", (message) => (theirs = message));
+  // Each planted bug is a new program for V8. Without inlining, the simulations take a fifth less processor time.
+  const child = fork(THIS_FILE, files, { execArgv: [...process.execArgv, "--no-turbo-inlining"] }).on(
+    "message",
+    (message) => (theirs = message),
+  );
   await once(child, "close");
   for (const outcome of ["passed", "failed", "skipped"]) totals[outcome] += theirs[outcome];
   totals.failures.push(...theirs.failures);

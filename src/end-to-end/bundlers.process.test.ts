@@ -46,6 +46,9 @@ main().catch((error) => {
 });
 `;
 
+/** The minifier takes minutes on a slow machine, so only `npm run test:peers` runs it. */
+const IS_MINIFIED = process.env["D_ENGINE_TEST_NEXT"] !== undefined;
+
 const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
 const canHaveSeveral = process.platform === "linux" && (major > 22 || (major === 22 && minor >= 12));
 const SERVED = `served by ${canHaveSeveral ? 2 : 1}\n`;
@@ -60,7 +63,7 @@ test("applications built by webpack and by Vite start the engine's threads", { t
     "webpack.mjs": `
       import webpack from "webpack";
       const common = { mode: "production", target: "node", entry: "./application.js" };
-      const commonjs = { ...common, output: { path: process.cwd() + "/commonjs", filename: "application.cjs" } };
+      const commonjs = { ...common, optimization: { minimize: ${IS_MINIFIED} }, output: { path: process.cwd() + "/commonjs", filename: "application.cjs" } };
       const modules = {
         ...common,
         optimization: { minimize: false },

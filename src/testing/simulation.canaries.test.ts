@@ -4,21 +4,22 @@ import { CANARIES, type Canary } from "./test/canaries.ts";
 import { buildSimulator, replaceOnce } from "./test/canary-bundle.ts";
 
 /**
- * Returns the number of seeds that were needed to find the bug, or undefined if it was not found.
+ * Returns a seed that finds the bug, or undefined if none does.
  */
-async function seedsUntilFound({
+async function findingOf({
   edits,
   profile,
   seedsMax,
-}: Canary): Promise<{ readonly seeds: number; readonly finding: string } | undefined> {
+  likelySeed = 1,
+}: Canary): Promise<{ readonly seed: number; readonly finding: string } | undefined> {
   const { simulate, close } = await buildSimulator(edits);
   try {
-    for (let seed = 1; seed <= seedsMax; seed++) {
+    for (const seed of new Set([likelySeed, ...Array.from({ length: seedsMax }, (_, i) => i + 1)])) {
       try {
         // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
         await simulate({ seed, profile });
       } catch (error) {
-        return { seeds: seed, finding: String(error).split("\n", 1)[0] ?? "" };
+        return { seed, finding: String(error).split("\n", 1)[0] ?? "" };
       }
     }
     return undefined;
@@ -29,9 +30,9 @@ async function seedsUntilFound({
 
 for (const canary of CANARIES) {
   test(`the simulator finds the planted bug: ${canary.name}`, async (context) => {
-    const found = await seedsUntilFound(canary);
+    const found = await findingOf(canary);
     assert.ok(found !== undefined, `not found in ${canary.seedsMax} seeds`);
-    context.diagnostic(`seed ${found.seeds}: ${found.finding}`);
+    context.diagnostic(`seed ${found.seed}: ${found.finding}`);
   });
 }
 

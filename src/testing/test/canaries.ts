@@ -38,6 +38,8 @@ export interface Canary {
   readonly edits: readonly Edit[];
   readonly profile: SwarmProfile;
   readonly seedsMax: number;
+  /** This seed has found the bug before, so it is tried first. */
+  readonly likelySeed?: number;
 }
 
 const raft = (file: string, find: string, replace: string): Edit => ({ file: `core/raft/${file}`, find, replace });
@@ -85,6 +87,7 @@ export const CANARIES: readonly Canary[] = [
     ],
     profile: ELECTIONS,
     seedsMax: 40,
+    likelySeed: 3,
   },
   {
     name: "a member votes for a candidate whose log is behind",
@@ -103,12 +106,14 @@ export const CANARIES: readonly Canary[] = [
     ],
     profile: DISKS,
     seedsMax: 40,
+    likelySeed: 10,
   },
   {
     name: "a commit needs only the new half of a joint configuration",
     edits: [raft("quorum.ts", "return Math.min(incoming, agreedInHalf(configuration.outgoing, valueOf));", "return incoming;")],
     profile: MEMBERSHIP,
     seedsMax: 20,
+    likelySeed: 4,
   },
   {
     name: "a change of a member's addresses brings back an earlier configuration",
@@ -134,6 +139,7 @@ export const CANARIES: readonly Canary[] = [
     // On a slow network, the node asks while the entry is on its way.
     profile: { ...JOINS, network: { ...JOINS.network!, delayMaxMs: 50 }, faultEveryMs: 150, faults: { isolateLeader: 1 } },
     seedsMax: 40,
+    likelySeed: 7,
   },
   {
     name: "a member with an old log does not let a new leader in",
@@ -147,6 +153,7 @@ export const CANARIES: readonly Canary[] = [
     // A member is down for long, and meanwhile one that has joined becomes the leader.
     profile: { ...JOINS, snapshotLogBytesMin: 1 << 20, faultMsMax: 5_000, faults: { partition: 2, crashLeader: 2 } },
     seedsMax: 40,
+    likelySeed: 36,
   },
   {
     name: "a second disk is lost while the first is being replaced, because the new member is ready before it votes",
@@ -326,6 +333,7 @@ export const CANARIES: readonly Canary[] = [
       workload: { ...CROWDED, clientsPerNode: 6, writeShare: 0.9, thinkMs: 5 },
     },
     seedsMax: 60,
+    likelySeed: 4,
   },
   {
     name: "acknowledgements do not wait for the disk",
@@ -393,6 +401,7 @@ export const CANARIES: readonly Canary[] = [
     // A leader that was cut off returns with entries that must be replaced.
     profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },
     seedsMax: 40,
+    likelySeed: 5,
   },
   {
     name: "a leader gives a read index before it has committed an entry of its term",

@@ -67,7 +67,9 @@ export async function buildEdited(
         {
           name: "edits",
           setup: ({ onLoad }) => {
-            onLoad({ filter: /\.ts$/ }, async ({ path: at }) => {
+            // esbuild reads all other files itself, which is much quicker.
+            const names = edits.map((edit) => path.basename(edit.file).replaceAll(".", "\\."));
+            onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: at }) => {
               const here = edits.filter((edit) => path.join(SOURCES, edit.file) === at);
               if (here.length === 0) return undefined;
               let contents = await readFile(at, "utf8");

@@ -125,6 +125,7 @@ export const TXN_CANARIES: readonly Canary[] = [
       transactions: { ...STALE.transactions!, clientsPerNode: 5, thinkMs: 5, pastShare: 0 },
     },
     seedsMax: 60,
+    likelySeed: 7,
   },
   {
     name: "a read does not wait for its minimum revision",
