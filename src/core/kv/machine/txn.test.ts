@@ -456,7 +456,8 @@ test("answers above the bound of a result are left out and the result says so, b
   }
   for (const op of [range("", undefined), get("a"), drop("a", true), dropRange("", "z", true)]) {
     const machine = new SmallResults();
-    run(machine, { success: [put("a", "x".repeat(500))] });
+    // Each command has room for 4 KiB, whatever the bound is.
+    run(machine, { success: [put("a", "x".repeat(5_000))] });
     const result = run(machine, { success: [put("zz", "1"), op, get("zz")] });
     assert.deepEqual([result.cut, result.succeeded, result.revision], [true, true, 3]);
     assert.equal(machine.table.version(machine.table.find(bytesOf("zz"))), 1);
