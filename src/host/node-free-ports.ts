@@ -16,6 +16,15 @@ const TRIES_MAX = 1_000;
 /** Remembers the ports that freePorts() has returned, so that none is returned twice. */
 const given = new Set<number>();
 
+/** Returns whether this process can listen on the port at 127.0.0.1. */
+export function isPortFree(port: number): Promise<boolean> {
+  const server = createServer();
+  return new Promise((resolve) => {
+    server.once("error", () => resolve(false));
+    server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
+  });
+}
+
 /** Ports on which nobody listens, others each time. */
 export async function freePorts(count: number): Promise<readonly number[]> {
   const ports: number[] = [];
@@ -24,13 +33,8 @@ export async function freePorts(count: number): Promise<readonly number[]> {
     const port = randomInt(FIRST_PORT, LAST_PORT);
     if (given.has(port)) continue;
     given.add(port);
-    const server = createServer();
     // oxlint-disable-next-line no-await-in-loop -- one after another
-    const isFree = await new Promise<boolean>((resolve) => {
-      server.once("error", () => resolve(false));
-      server.listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
-    });
-    if (isFree) ports.push(port);
+    if (await isPortFree(port)) ports.push(port);
   }
   return ports;
 }

@@ -5,13 +5,16 @@ import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseCommandLine } from "../command-line.ts";
 import type { ProgramCommand, World } from "../command.ts";
-import { EXIT, exitOf, usageError } from "../exit.ts";
+import { EXIT, ExitError, exitOf, usageError } from "../exit.ts";
 import { withPassword } from "../login.ts";
-import { freeAddresses } from "../../host/node-free-ports.ts";
+import { freePorts, isPortFree } from "../../host/node-free-ports.ts";
 import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 
 const NODES_MAX = 7;
+/** The port that clients use by default, so that they need no --endpoints. */
+const DEFAULT_PORT = 2379;
+const PORT_MAX = 65_535;
 
 interface DevNode {
   readonly name: string;
@@ -28,19 +31,29 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
     name: "dev",
     summary: "Runs a whole cluster in this process, with a prompt for commands. Its data are deleted when it ends.",
     words: [],
-    options: [{ name: "nodes", kind: "number", help: "Runs this many members. Default: 3" }],
-    notes: ["The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit."],
+    options: [
+      { name: "nodes", kind: "number", help: "Runs this many members. Default: 3" },
+      {
+        name: "port",
+        kind: "number",
+        help: `The first port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
+      },
+    ],
+    notes: [
+      "Each member takes two consecutive ports on 127.0.0.1, for clients and for peers: n1 has 2379 and 2380, n2 has 2381 and 2382.",
+      "The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit.",
+    ],
   },
   run: async (line, world) => {
     const count = line.number("nodes") ?? 3;
     if (count < 1 || count > NODES_MAX) throw usageError(`--nodes must be from 1 to ${NODES_MAX}`);
+    const ports = await choosePorts(line.number("port"), 2 * count, world);
     // These are loaded only here, so that other commands start faster.
     const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
     const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-dev-"));
     const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
-    const bootstrap = await freeAddresses(names);
-    const clients = await freeAddresses(names);
-    const nodes = names.map((name): DevNode => ({ name, client: clients[name]!, running: undefined }));
+    const bootstrap = Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[2 * i + 1]}`]));
+    const nodes = names.map((name, i): DevNode => ({ name, client: `127.0.0.1:${ports[2 * i]}`, running: undefined }));
     const start = async (node: DevNode): Promise<void> => {
       const engine = await Engine.open({
         dataDir: path.join(directory, node.name),
@@ -81,6 +94,23 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
     }
   },
 });
+
+/** Returns `count` free ports: consecutive ones from `first`, or else from the default port if possible. */
+async function choosePorts(first: number | undefined, count: number, world: World): Promise<readonly number[]> {
+  if (first === 0) return freePorts(count);
+  const firstMax = PORT_MAX - count + 1;
+  if (first !== undefined && (first < 0 || first > firstMax)) throw usageError(`--port must be from 0 to ${firstMax}`);
+  const ports = Array.from({ length: count }, (_, i) => (first ?? DEFAULT_PORT) + i);
+  const busy = ports[(await Promise.all(ports.map(isPortFree))).indexOf(false)];
+  if (busy === undefined) return ports;
+  if (first !== undefined)
+    throw new ExitError(
+      EXIT.refused,
+      `cannot listen on 127.0.0.1:${busy}: choose a --port that starts ${count} free ports, or --port 0 for random ones`,
+    );
+  world.say(`port ${busy} is in use, so the cluster listens on random ports; other terminals need --endpoints`);
+  return freePorts(count);
+}
 
 interface Dev {
   readonly nodes: readonly DevNode[];

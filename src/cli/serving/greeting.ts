@@ -102,8 +102,11 @@ function commandsToTry(world: World, clients: readonly string[], { serve, ownCer
  * place.
  */
 function programName({ environment }: World): string {
-  if (environment["npm_command"] === "exec") return "npx d-engine";
   const [, file = ""] = process.argv;
   const name = path.basename(file);
-  return name === "main.js" ? `node ${path.relative(process.cwd(), file)}` : name;
+  const relative = path.relative(process.cwd(), file);
+  if (name === "main.js") return `node ${relative}`;
+  // npm puts the command on the PATH of this process only. Suggesting npx would download a package
+  // of this name in any directory where it is not installed.
+  return environment["npm_command"] === undefined ? name : relative;
 }
