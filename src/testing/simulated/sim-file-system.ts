@@ -570,7 +570,7 @@ function cutInode(inode: Inode, bytes: number): void {
   inode.durableBytes = Math.min(inode.durableBytes, bytes);
 }
 
+/** Takes at most one sector. A native comparison, because preallocating segments dominates the crash tests. */
 function isZero(bytes: Uint8Array): boolean {
-  for (let at = 0; at < bytes.byteLength; at++) if (bytes[at] !== 0) return false;
-  return true;
+  return Buffer.compare(bytes, bytes.byteLength === SIM_SECTOR_BYTES ? ZEROS : ZEROS.subarray(0, bytes.byteLength)) === 0;
 }
