@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
-import { compile, root } from "./prepare.mjs";
+import { build, root } from "./prepare.mjs";
 
 /** Returns the command that runs the program of a development dependency. */
 const tool = (packagePath) => [process.execPath, path.join(root, "node_modules", packagePath)];
@@ -43,10 +43,7 @@ function checkPackage() {
 }
 
 const checks = {
-  types: () => {
-    const problem = compile();
-    return { passed: problem === undefined, output: problem };
-  },
+  types: async () => ({ passed: await build(), output: "" }),
   lint: () => run([...tool("oxlint/bin/oxlint"), "--type-aware", "--deny-warnings"]),
   layers: () => run([process.execPath, path.join(root, "scripts/check-layers.mjs")]),
   format: () => run([...tool("oxfmt/bin/oxfmt"), "--check"]),
@@ -54,7 +51,7 @@ const checks = {
   package: checkPackage,
 };
 
-export function check(names) {
+export async function check(names) {
   for (const name of names) {
     if (!Object.keys(checks).some((each) => each.includes(name)))
       process.stdout.write(`there is no check ${name}; there are ${Object.keys(checks).join(", ")}\n`);
@@ -64,7 +61,7 @@ export function check(names) {
   for (const [name, carryOut] of Object.entries(checks)) {
     if (names.length > 0 && !names.some((each) => name.includes(each))) continue;
     const started = performance.now();
-    const result = carryOut();
+    const result = await carryOut();
     const took = `(${((performance.now() - started) / 1000).toFixed(1)} s)`;
     if (result.passed) {
       passed += 1;

@@ -1,6 +1,7 @@
 // Installs the dependencies and compiles the sources, if that is necessary.
-import { spawn, spawnSync } from "node:child_process";
-import { existsSync, readFileSync, readdirSync, rmSync } from "node:fs";
+import { spawn } from "node:child_process";
+import { createHash } from "node:crypto";
+import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
 import { bundle } from "./bundle.mjs";
@@ -40,28 +41,55 @@ function isInstalled() {
   return Object.keys(present).every((place) => wanted[place] !== undefined);
 }
 
-export function install() {
+/** Runs one step of the preparation, and shows its elapsed time on standard error. `work` resolves to an error text, or to undefined. */
+async function step(label, work) {
+  const started = performance.now();
+  const seconds = () => (performance.now() - started) / 1000;
+  const redraw = (text) => process.stderr.write(`\r\u001B[K${text}`);
+  const { isTTY } = process.stderr;
+  if (isTTY) redraw(`${label}...`);
+  else say(`${label}...`);
+  const ticker = isTTY ? setInterval(() => redraw(`${label}... ${seconds().toFixed(0)} s`), 1_000) : undefined;
+  const problem = await work();
+  clearInterval(ticker);
+  if (isTTY) redraw("");
+  if (problem !== undefined) process.stderr.write(problem);
+  say(`${label}: ${problem === undefined ? "done" : "failed"} (${seconds().toFixed(1)} s)`);
+  return problem === undefined;
+}
+
+/** Runs a program in the root directory. Resolves to its output if it fails, and otherwise to undefined. */
+function problemOf(command, args, options = {}) {
+  const child = spawn(command, args, { cwd: root, stdio: ["ignore", "pipe", "pipe"], ...options });
+  let output = "";
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (bytes) => (output += bytes));
+  return new Promise((resolve) => {
+    child.on("error", (error) => resolve(`${error}\n`));
+    child.on("close", (status) => resolve(status === 0 ? undefined : output));
+  });
+}
+
+export async function install() {
   if (isInstalled()) return;
-  say("installing the development dependencies of package-lock.json (npm ci --ignore-scripts)");
   const npm = process.env.npm_execpath;
   const [command, args] = npm === undefined ? ["npm", []] : [process.execPath, [npm]];
   // After Ctrl-C, npm takes seconds to remove what it has installed. This process must wait for that.
   // Otherwise the next command would install while the old npm still removes files.
   const keepWaiting = () => {};
   process.on("SIGINT", keepWaiting);
-  const { status } = spawnSync(command, [...args, "ci", "--ignore-scripts", "--no-audit", "--no-fund"], {
-    cwd: root,
-    stdio: ["ignore", "ignore", "inherit"],
-    shell: npm === undefined && process.platform === "win32",
-  });
+  const isDone = await step("Installing dependencies", () =>
+    problemOf(command, [...args, "ci", "--include=dev", "--dry-run=false", "--ignore-scripts", "--no-audit", "--no-fund"], {
+      shell: npm === undefined && process.platform === "win32",
+    }),
+  );
   process.off("SIGINT", keepWaiting);
-  if (status !== 0) {
-    say("npm ci has not finished. Try again. If there is no network, put npm's cache in place first.");
+  if (!isDone) {
+    say("npm ci did not finish. Check that npm can reach its registry, and try again.");
     process.exit(1);
   }
 }
 
-function* filesUnder(directory) {
+export function* filesUnder(directory) {
   if (!existsSync(directory)) return;
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
     const full = path.join(directory, entry.name);
@@ -98,61 +126,35 @@ function removeStale() {
 /** The projects that are compiled. */
 const projects = ["tsconfig.json", "examples/tsconfig.json", "bench/tsconfig.json"];
 
-/** Compiles and bundles. Returns a text with what is wrong, or undefined. */
-export function compile() {
-  const { status, stdout, stderr, error } = spawnSync(
-    process.execPath,
-    [path.join(root, "node_modules/typescript/bin/tsc"), "-b", ...projects],
-    {
-      cwd: root,
-      encoding: "utf8",
-      maxBuffer: 64 << 20,
-    },
-  );
-  return status === 0 ? bundle(root) : `${stdout}${stderr}${error ?? ""}`;
-}
+const STAMP_FILE = path.join(root, "node_modules/.cache/d-engine-build-stamp");
 
-/** Returns true if everything has compiled. The compiler's messages go to standard error. */
-export function build() {
-  removeStale();
-  const started = performance.now();
-  const problem = compile();
-  if (problem !== undefined) process.stderr.write(problem);
-  say(`${problem === undefined ? "compiled" : "does not compile"} (${((performance.now() - started) / 1000).toFixed(1)} s)`);
-  return problem === undefined;
-}
-
-/** These tests run processes, but have no tight time limits. So they need not run alone. */
-const PATIENT = [
-  "cli/commands/certs",
-  "cli/commands/recover",
-  "cli/commands/serve.process",
-  "cli/config/",
-  "client/certificates/",
-  "end-to-end/bundlers",
-  "end-to-end/chaos/chaos",
-  "end-to-end/cluster",
-  "end-to-end/toolchains",
-  "end-to-end/upgrade",
-].map((start) => path.join(root, "dist", start));
-
-/**
- * Returns the compiled tests in three groups. Most tests with real processes measure times, so
- * nothing may take the processors from them. Simulations run in virtual time, so it does not matter
- * how slowly they run.
- */
-export function testFiles(filters) {
-  const files = [...filesUnder(path.join(root, "dist"))]
-    .filter((file) => file.endsWith(".test.js"))
-    .filter((file) => filters.length === 0 || filters.some((filter) => file.includes(filter)))
-    .toSorted((a, b) => (a < b ? -1 : 1));
-  const groups = { ordinary: [], process: [], simulated: [] };
-  for (const file of files) {
-    const isSimulated = path.basename(file).startsWith("simulation.");
-    const runsAlone = file.endsWith(".process.test.js") && !PATIENT.some((start) => file.startsWith(start));
-    groups[runsAlone ? "process" : isSimulated ? "simulated" : "ordinary"].push(file);
+/** Returns a hash that changes whenever an input or an output of the build does. */
+function buildStamp() {
+  const hash = createHash("sha256");
+  const files = ["src", "examples", "bench", "scripts", "dist"].flatMap((name) => [...filesUnder(path.join(root, name))]);
+  const settings = ["package.json", "package-lock.json", "tsconfig.json", "tsconfig.base.json"];
+  for (const file of [...files, ...settings.map((name) => path.join(root, name))]) {
+    if (file.startsWith(path.join(root, "dist/serve/cache"))) continue;
+    const { size, mtimeMs } = statSync(file, { throwIfNoEntry: false }) ?? {};
+    hash.update(`${file} ${size} ${mtimeMs}\n`);
   }
-  return groups;
+  return hash.digest("hex");
+}
+
+/** Compiles and bundles, unless nothing has changed. Returns whether that succeeded. Errors go to standard error. */
+export async function build() {
+  if (readJson(STAMP_FILE) === buildStamp()) return true;
+  const startedMs = Date.now();
+  removeStale();
+  const tsc = [path.join(root, "node_modules/typescript/bin/tsc"), "-b", ...projects];
+  if (!(await step("Compiling", () => problemOf(process.execPath, tsc)))) return false;
+  if (!(await step("Bundling", () => bundle(root)))) return false;
+  // A source that was saved during the build may be missing from its output.
+  const isEdited = (file) => !file.includes(`${path.sep}dist${path.sep}`, root.length) && statSync(file).mtimeMs >= startedMs;
+  if (outputs.some(({ sources }) => [...filesUnder(path.join(root, sources))].some(isEdited))) return true;
+  mkdirSync(path.dirname(STAMP_FILE), { recursive: true });
+  writeFileSync(STAMP_FILE, JSON.stringify(buildStamp()));
+  return true;
 }
 
 /** npm passes SIGTERM only to the shell of a script. Debian's shell then ends, and passes nothing on. */

@@ -3,16 +3,16 @@
 // line to standard error.
 //
 // This is plain JavaScript without dependencies, because it runs before they are installed.
-import { availableParallelism } from "node:os";
 import path from "node:path";
 import { build, install, root, runNode } from "./prepare.mjs";
+import { TIERS } from "./tiers.mjs";
 
 const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
 
   start [OPTIONS]       a server of its own, its data in ./data: d-engine serve
   demo                  three nodes as processes; the leader is killed; nothing is missing
   build                 compiles
-  test [NAME...]        all tests, or those of the files whose path contains one of the names
+  test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop or all
   check [NAME...]       static checks: types, lint, layers, format, dead code, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
   chaos [ARGUMENTS]     clusters of processes with faults: --minutes N, --seed S
@@ -20,7 +20,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   bench:rpc [N] [S]     the benchmark of the gRPC layer beside grpc-js and node:http2: N rounds of S seconds
   bench:etcd [ARGUMENTS] the server beside a real etcd: --quick, --against DIRECTORY, --only ROWS, --json FILE
   trials [ARGUMENTS]    power cuts and paused leaders: --writes N, --pauses N
-  nodes [VERSION...]    the tests on other versions of Node.js (default 22 24 26)
+  nodes [VERSION...]    the quick tests on other versions of Node.js (default 22 24 26)
 `;
 
 /** The compiled program of each command that only runs a program. */
@@ -36,23 +36,22 @@ const programs = {
 };
 
 async function main(command, args) {
+  const tiers = Object.keys(TIERS).filter((tier) => args[0] === tier || args[0] === "all");
   if (
-    command === undefined ||
-    !["start", "demo", "build", "test", "check", "sim", "chaos", "bench", "bench:rpc", "bench:etcd", "trials", "nodes"].includes(
-      command,
-    )
+    !["build", "test", "check", "nodes", ...Object.keys(programs)].includes(command) ||
+    (command === "test" && tiers.length === 0)
   ) {
     process.stderr.write(usage);
     return 2;
   }
-  install();
+  await install();
   if (command === "check") return (await import("./check.mjs")).check(args);
-  const built = build();
+  const built = await build();
   // If the sources do not compile, the results of tests mean little. But a program from an earlier
   // compilation may still be useful.
   if (!built && command !== "start" && command !== "demo") return 1;
   if (command === "build") return 0;
-  if (command === "test") return (await import("./test.mjs")).test(args, { concurrency: Math.min(4, availableParallelism()) });
+  if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));
   if (command === "nodes") return (await import("./nodes.mjs")).testOnOtherNodes(args);
   return runNode(path.join(root, programs[command]), command === "start" ? ["serve", ...args] : args);
 }

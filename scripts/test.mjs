@@ -1,131 +1,219 @@
-// Runs the compiled tests, and counts them. The last line on standard output is "N passed, N
-// failed".
-import { fork } from "node:child_process";
-import { once } from "node:events";
-import { constants, setPriority } from "node:os";
-import { run } from "node:test";
+// Runs the compiled tests of one or more tiers, each file in its own process. The last line on
+// standard output is "N passed, N failed".
+import { spawn, spawnSync } from "node:child_process";
+import { chmodSync, mkdtempSync, rmSync } from "node:fs";
+import { availableParallelism, tmpdir } from "node:os";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
-import { root, testFiles } from "./prepare.mjs";
+import { createInterface } from "node:readline";
+import { parseArgs } from "node:util";
+import { root } from "./prepare.mjs";
+import { MARKER } from "./test-reporter.mjs";
+import { TIERS, peerEnvironment, testFiles } from "./tiers.mjs";
 
-const FILE_MINUTES_MAX = 10;
-/** Simulations get only the processor time that the other tests leave. */
-const SIMULATION_MINUTES_MAX = 25;
-const THIS_FILE = fileURLToPath(import.meta.url);
+const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integration, test:simulation, test:interop and test:all
 
-const noTotals = () => ({ passed: 0, failed: 0, skipped: 0, failures: [] });
+  WORD             Runs only the files whose path contains one of the words.
+  --name TEXT      Runs only the top-level tests whose name contains the text.
+  --verbose        Prints every test, with its duration and diagnostics.
+  --seconds N      Stops after this time. Files that have not finished are listed, and do not fail.
+  --no-install     Runs the interop tests with the peers that are already installed.
+`;
 
-/** Returns the text of the test's own error, without the error that the runner wraps around it. */
-function describe(error) {
-  const inner = error?.code === "ERR_TEST_FAILURE" && error.cause !== undefined ? error.cause : error;
-  return String(inner?.stack ?? inner);
+const REPORTER = new URL("test-reporter.mjs", import.meta.url).href;
+/** Some tests start several processes of a few hundred megabytes each. */
+const FILES_IN_FLIGHT_MAX = 8;
+/** A failed test often leaves a server open, which keeps its process alive. */
+const SILENCE_AFTER_FAILURE_MS = 60_000;
+const OUTPUT_CHARACTERS_MAX = 20_000;
+const PROGRESS_LINE_MS = 20_000;
+const SLOWEST_SHOWN = 5;
+
+const secondsSince = (startedMs) => (performance.now() - startedMs) / 1000;
+const quote = (text) => `'${text.replaceAll("'", `'\\''`)}'`;
+
+/** The status line of the running tier. A terminal redraws it; a log gets a new line now and then. */
+let drawStatus;
+
+function print(text) {
+  if (process.stdout.isTTY) process.stdout.write("\r\u001B[K");
+  process.stdout.write(`${text}\n`);
+  if (process.stdout.isTTY) drawStatus?.();
 }
 
-/**
- * Runs test files with node:test. Prints each failure at once, and a line for each file at its end.
- */
-async function runFiles(files, concurrency, totals, minutesMax = FILE_MINUTES_MAX) {
-  if (files.length === 0) return;
-  const perFile = new Map();
-  const of = (file) => {
-    let counts = perFile.get(file);
-    if (counts === undefined) perFile.set(file, (counts = { passed: 0, failed: 0, skipped: 0, ms: 0, last: performance.now() }));
-    return counts;
-  };
-  const name = (file) => path.relative(path.join(root, "dist"), file ?? "").replace(/\.test\.js$/, "");
-  const stream = run({ files, concurrency, timeout: minutesMax * 60_000 });
-  const onResult = (data, outcome) => {
-    const isFile = files.includes(path.resolve(root, data.name));
-    const isSuite = data.details?.type === "suite";
-    const file = isFile ? path.resolve(root, data.name) : data.file;
-    const counts = of(file);
-    if (data.nesting === 0 && !isFile) counts.ms += data.details?.duration_ms ?? 0;
-    if (outcome === "failed") {
-      // If a test fails, the tests and the file around it fail, too. Only the inner failure is
-      // printed.
-      if (data.details?.error?.failureType === "subtestsFailed" || (isFile && counts.failed > 0)) return;
-      process.stdout.write(
-        `\nFAILED ${name(file)}: ${isFile ? "(the file itself)" : data.name}\n${describe(data.details?.error)}\n\n`,
-      );
-      totals.failures.push(`${name(file)}: ${isFile ? "(the file itself)" : data.name}`);
-    } else if (isFile || isSuite) return;
-    if (outcome === "passed" && (data.skip !== undefined || data.todo !== undefined)) {
-      counts.skipped += 1;
-      totals.skipped += 1;
-      if (typeof data.skip === "string") process.stdout.write(`skipped ${name(file)}: ${data.name}: ${data.skip}\n`);
-      return;
-    }
-    counts[outcome] += 1;
-    totals[outcome] += 1;
-  };
-  let current;
-  const finish = () => {
-    if (current === undefined) return;
-    const { passed, failed, skipped, ms } = of(current);
-    const skips = skipped === 0 ? "" : `, ${skipped} skipped`;
-    process.stdout.write(
-      `${failed === 0 ? "ok  " : "FAIL"} ${name(current)}: ${passed} passed${failed === 0 ? "" : `, ${failed} failed`}${skips} (${(ms / 1000).toFixed(1)} s)\n`,
-    );
-  };
-  for await (const { type, data } of stream) {
-    if (type === "test:stderr" || type === "test:stdout") {
-      process.stderr.write(data.message);
-      continue;
-    }
-    if (type === "test:diagnostic" && data.file !== undefined) process.stdout.write(`${name(data.file)}: ${data.message}\n`);
-    if (type !== "test:pass" && type !== "test:fail") continue;
-    const file = files.includes(path.resolve(root, data.name)) ? path.resolve(root, data.name) : data.file;
-    if (file !== current) {
-      finish();
-      current = file;
-    }
-    onResult(data, type === "test:pass" ? "passed" : "failed");
-  }
-  finish();
-}
+/** The functions that kill the running files and remove their temporary directories. */
+const cleanups = new Set();
 
 /**
- * Runs files in a process with the lowest priority. Most other tests wait for timers and sockets
- * half of their time, and these files use that time.
+ * Runs one file. Resolves to its counts, its failures, and `isCut` if the deadline has stopped it.
+ * The file has its own process group and temporary directory, so nothing that it leaves behind
+ * reaches another file.
  */
-async function runInBackground(files, totals) {
-  if (files.length === 0) return;
-  let theirs = { ...noTotals(), failed: 1, failures: ["the simulations ended without a count"] };
-  // Each planted bug is a new program for V8. Without inlining, the simulations take a fifth less processor time.
-  const child = fork(THIS_FILE, files, { execArgv: [...process.execArgv, "--no-turbo-inlining"] }).on(
-    "message",
-    (message) => (theirs = message),
+async function runFile(file, { name, verbose, deadlineMs, environment }) {
+  const result = { file, passed: 0, skipped: [], failures: [], isCut: false, seconds: 0 };
+  const startedMs = performance.now();
+  const directory = mkdtempSync(path.join(tmpdir(), "test-"));
+  // Some tests run a program as another user.
+  chmodSync(directory, 0o755);
+  const pattern = name === undefined ? [] : [`--test-name-pattern=${name.replaceAll(/[$()*+./?[\\\]^{|}]/g, "\\$&")}`];
+  const child = spawn(process.execPath, [`--test-reporter=${REPORTER}`, ...pattern, file.compiled], {
+    cwd: root,
+    detached: process.platform !== "win32",
+    stdio: ["ignore", "pipe", "pipe"],
+    // Under another test runner, NODE_TEST_CONTEXT would override the reporter.
+    env: { ...process.env, ...environment, TMPDIR: directory, TEMP: directory, NODE_TEST_CONTEXT: undefined },
+  });
+  const kill = () => {
+    try {
+      process.kill(process.platform === "win32" ? child.pid : -child.pid, "SIGKILL");
+    } catch {
+      // The group is already empty.
+    }
+  };
+  const cleanup = () => {
+    kill();
+    rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
+  };
+  cleanups.add(cleanup);
+
+  let output = "";
+  let running = "none";
+  let silence;
+  let isFinished = false;
+  const capture = (text) => (output = (output + text).slice(-OUTPUT_CHARACTERS_MAX));
+  const fail = (what, error, topLevel) => {
+    const only = topLevel === undefined ? "" : ` --name ${quote(topLevel)}`;
+    result.failures.push({ what: `${file.source}: ${what}`, rerun: `${TIERS[file.tier].command} -- ${file.source}${only}` });
+    print(`\nFAILED ${file.source}: ${what}\n${error.trimEnd()}\n`);
+  };
+  const onEvent = (event) => {
+    if (event.kind === "started") running = event.name;
+    else if (event.kind === "finished") isFinished = true;
+    else if (event.kind === "passed") result.passed += 1;
+    else if (event.kind === "failed") fail(event.name, event.error, event.topLevel);
+    else if (event.kind === "skipped" && !event.reason.includes("does not match pattern")) result.skipped.push(event.reason);
+    if (verbose && event.kind === "passed") print(`ok ${file.source}: ${event.name} (${event.ms.toFixed(0)} ms)`);
+    if (verbose && event.kind === "note") print(`   ${file.source}: ${event.text}`);
+    // node:test reports an uncaught exception after the end of a test only as a diagnostic.
+    if (event.kind === "note") capture(`${event.text}\n`);
+    clearTimeout(silence);
+    if (result.failures.length > 0) silence = setTimeout(kill, SILENCE_AFTER_FAILURE_MS);
+  };
+  child.stderr.on("data", capture);
+  createInterface({ input: child.stdout }).on("line", (line) => {
+    const at = line.indexOf(`${MARKER}{`);
+    if (at === -1) capture(`${line}\n`);
+    // A line without its end was cut by kill().
+    else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
+  });
+
+  const { fileMinutesMax } = TIERS[file.tier];
+  const timeout = setTimeout(
+    () => {
+      result.isCut = deadlineMs < startedMs + fileMinutesMax * 60_000;
+      if (!result.isCut) fail(`not finished after ${fileMinutesMax} minutes`, `The last test that started: ${running}`);
+      kill();
+    },
+    Math.min(fileMinutesMax * 60_000, deadlineMs - startedMs),
   );
-  await once(child, "close");
-  for (const outcome of ["passed", "failed", "skipped"]) totals[outcome] += theirs[outcome];
-  totals.failures.push(...theirs.failures);
-}
-
-export async function test(filters, { concurrency }) {
-  // Another test runner may have set this. With it, node:test would do nothing.
-  delete process.env.NODE_TEST_CONTEXT;
-  const files = testFiles(filters);
-  const totals = noTotals();
-  process.stdout.write(`Node ${process.version}, ${Object.values(files).flat().length} test files\n`);
-  const simulating = runInBackground(files.simulated, totals);
-  await runFiles(files.ordinary, concurrency, totals);
-  await runFiles(files.process, 1, totals);
-  await simulating;
-  if (totals.passed + totals.failed === 0) {
-    process.stdout.write("no test was found\n");
-    totals.failed += 1;
+  // An orphan outside the group may hold the pipes open, so "close" alone could take forever.
+  child.on("exit", () => {
+    kill();
+    setTimeout(() => [child.stdout, child.stderr].forEach((stream) => stream.destroy()), 5_000).unref();
+  });
+  child.on("error", (error) => capture(String(error)));
+  const status = await new Promise((resolve) => child.on("close", (code, signal) => resolve(code ?? signal)));
+  clearTimeout(timeout);
+  if (result.failures.length > 0 && output !== "") print(`Output of ${file.source}:\n${output.trimEnd()}\n`);
+  if (result.failures.length === 0 && !result.isCut && (status !== 0 || !isFinished)) {
+    const how = status === 0 ? "without finishing its tests" : `with ${status}`;
+    fail(`the process exited ${how}`, `The last test that started: ${running}\n${output}`);
   }
-  if (totals.failures.length > 0)
-    process.stdout.write(`\nfailed:\n${totals.failures.map((failure) => `  ${String(failure)}\n`).join("")}`);
-  if (totals.skipped > 0) process.stdout.write(`${totals.skipped} skipped\n`);
-  process.stdout.write(`${totals.passed} passed, ${totals.failed} failed\n`);
-  return totals.failed === 0 ? 0 : 1;
+  clearTimeout(silence);
+  cleanups.delete(cleanup);
+  cleanup();
+  result.seconds = secondsSince(startedMs);
+  return result;
 }
 
-// This is the process of runInBackground().
-if (process.argv[1] === THIS_FILE) {
-  setPriority(constants.priority.PRIORITY_LOW);
-  const totals = noTotals();
-  await runFiles(process.argv.slice(2), 1, totals, SIMULATION_MINUTES_MAX);
-  process.send(totals);
+function countsOf(results) {
+  const sum = (count) => results.reduce((total, result) => total + count(result), 0);
+  return `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
+}
+
+/** Runs the files of a tier: most of them concurrently, and then the serial ones. Prints a summary. */
+async function runTier(tier, files, options) {
+  const startedMs = performance.now();
+  const results = [];
+  const status = () =>
+    `${tier}: ${results.length}/${files.length} files, ${countsOf(results)}, ${secondsSince(startedMs).toFixed(0)} s`;
+  drawStatus = () => process.stdout.write(process.stdout.isTTY ? `\r\u001B[K${status()}` : `${status()}\n`);
+  print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
+  const ticker = setInterval(drawStatus, process.stdout.isTTY ? 250 : PROGRESS_LINE_MS);
+  const drain = async (queue) => {
+    while (queue.length > 0 && performance.now() < options.deadlineMs) results.push(await runFile(queue.shift(), options));
+  };
+  const concurrent = files.filter(({ isSerial }) => !isSerial);
+  const inFlight = Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
+  await Promise.all(Array.from({ length: inFlight }, () => drain(concurrent)));
+  await drain(files.filter(({ isSerial }) => isSerial));
+  clearInterval(ticker);
+  drawStatus = undefined;
+
+  const finished = results.filter(({ isCut }) => !isCut);
+  const slowest = finished.toSorted((a, b) => b.seconds - a.seconds).slice(0, options.verbose ? undefined : SLOWEST_SHOWN);
+  if (slowest.length > 1)
+    print(
+      `Slowest files:\n${slowest.map(({ seconds, file }) => `${seconds.toFixed(1).padStart(7)} s  ${file.source}`).join("\n")}`,
+    );
+  for (const { file, skipped } of results)
+    if (skipped.length > 0) print(`Skipped ${skipped.length} in ${file.source}: ${[...new Set(skipped)].join("; ")}`);
+  const unfinished = files.filter((file) => !finished.some((result) => result.file === file));
+  if (unfinished.length > 0) print(`Out of time for:\n${unfinished.map(({ source }) => `  ${source}`).join("\n")}`);
+  print(
+    `Finished ${finished.length} ${tier} test ${finished.length === 1 ? "file" : "files"} in ${secondsSince(startedMs).toFixed(0)} s`,
+  );
+  return results;
+}
+
+/** Returns the parsed arguments, or undefined after printing the usage. */
+function parse(args) {
+  try {
+    const [text, flag] = [{ type: "string" }, { type: "boolean" }];
+    const options = { name: text, verbose: flag, seconds: text, "no-install": flag };
+    const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
+    const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
+    if (Number.isNaN(seconds)) throw new Error(`--seconds needs a number, not "${values.seconds}"`);
+    return { ...values, words: positionals, deadlineMs: performance.now() + seconds * 1000 };
+  } catch (error) {
+    process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);
+    return undefined;
+  }
+}
+
+/** Runs the tests of these tiers. Resolves to the exit status. */
+export async function test(tiers, args) {
+  const options = parse(args);
+  if (options === undefined) return 2;
+  // The files run in their own process groups, which Ctrl-C does not reach.
+  process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(130));
+  const matching = testFiles(options.words);
+  const results = [];
+  const failOutsideTests = (what, rerun) => results.push({ passed: 0, skipped: [], failures: [{ what, rerun }] });
+  for (const tier of tiers) {
+    const files = matching.filter((file) => file.tier === tier);
+    if (files.length === 0) continue;
+    if (tier === "interop" && options["no-install"] !== true) {
+      const installed = spawnSync("bash", ["scripts/install-peers.sh"], { cwd: root, stdio: "inherit" });
+      if (installed.status !== 0) failOutsideTests("a peer could not be installed", "scripts/install-peers.sh");
+    }
+    results.push(...(await runTier(tier, files, { ...options, environment: tier === "interop" ? peerEnvironment() : {} })));
+  }
+  const isEmpty = results.every(({ passed, skipped, failures }) => passed + skipped.length + failures.length === 0);
+  if (isEmpty && performance.now() < options.deadlineMs)
+    failOutsideTests(`no test in ${tiers.join(", ")} matches`, ["npm run test:all --", ...args.map(quote)].join(" "));
+  const failures = results.flatMap((result) => result.failures);
+  for (const { what, rerun } of failures) print(`\nFailed: ${what}\n  Run: ${rerun}`);
+  print(countsOf(results));
+  return failures.length === 0 ? 0 : 1;
 }

@@ -249,7 +249,7 @@ test("the package has these entry points and no others", () => {
 });
 
 test("a test gives undefined for every option of every type of options", () => {
-  const tested = readFileSync(join(root, "src/end-to-end/undefined-options.test.ts"), "utf8");
+  const tested = readFileSync(join(root, "src/end-to-end/undefined-options.integration.test.ts"), "utf8");
   const types = Object.values(ENTRY_POINTS).flatMap((entry) => entry.types.filter((name) => name.endsWith("Options")));
   assert.deepEqual(
     types.filter((name) => !tested.includes(` Undefined<${name}>`)),

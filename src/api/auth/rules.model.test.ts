@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator, type Edit } from "../../testing/test/canary-bundle.ts";
 import { simulate } from "./test/decisions.ts";
 
 test("1,000,000 decisions are those of a simple second version", (context) => {
@@ -8,56 +7,3 @@ test("1,000,000 decisions are those of a simple second version", (context) => {
   context.diagnostic(JSON.stringify(verdicts));
   for (const [verdict, count] of Object.entries(verdicts)) assert.ok(count > 50_000, `only ${count} times ${verdict}`);
 });
-
-const accounts = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/accounts/${file}`, find, replace });
-const needs = (find: string, replace: string): Edit => ({ file: "core/kv/commands/command-needs.ts", find, replace });
-
-const PLANTED: Readonly<Record<string, Edit>> = {
-  "the branch that is not taken is not judged": needs("for (const op of txn.failure) addNeeds(op, needs);", ""),
-  "a nested transaction is not judged": needs("return needsOfTxn(op.txn, needs);", "return needs;"),
-  "a previous value needs no right to read": needs("if (isRead) needs.push(", "if (false) needs.push("),
-  "a permission for one key covers the longer keys": accounts("key-cover.ts", "`${key}\\0`", "`${key}\\xff`"),
-  "the keys from the byte 255 on are forgotten in an open interval": accounts(
-    "judge.ts",
-    "const { end } = interval;",
-    "const { end = Uint8Array.of(255) } = interval;",
-  ),
-  "an empty interval is allowed": accounts("judge.ts", "if (isAtEnd(reached)) return false;", ""),
-  "a token outlives its password": accounts("judge.ts", "revision < user.since || ", ""),
-  "users keep a role that is deleted": accounts(
-    "accounts.ts",
-    "if (user.roles.includes(role.name)) this.#revoke(",
-    "if (false) this.#revoke(",
-  ),
-  "a decision about a lease is kept after a change": accounts(
-    "lease-writers.ts",
-    "this.#version === this.#accounts.version ?",
-    "true ?",
-  ),
-  "a decision about a lease is kept when it gets a key": accounts(
-    "lease-writers.ts",
-    "if (writer !== undefined &&",
-    "if (false &&",
-  ),
-  "etcd's range is judged by its first key": {
-    file: "api/auth/rules.ts",
-    find: "end.length === 0 ? key :",
-    replace: "true ? key :",
-  },
-  "only the first of several keys is judged": {
-    file: "client/auth/call-needs.ts",
-    find: "key !== undefined; key = reader.next())",
-    replace: "key !== undefined; key = undefined)",
-  },
-};
-
-/** Each bug needs a build. So only `npm run test:peers` looks for all, and other runs for every third. */
-const EVERY = process.env["D_ENGINE_TEST_NEXT"] === undefined ? 3 : 1;
-
-for (const [name, edit] of Object.entries(PLANTED).filter((_, at) => at % EVERY === 0)) {
-  test(`the second version finds the planted bug: ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([edit], "api/auth/test/decisions.ts");
-    context.after(built.close);
-    assert.throws(() => built.simulate({ seed: 1, decisions: 1_000_000 }), /^Error: a leak/);
-  });
-}

@@ -492,7 +492,7 @@ const EFFECTS: Readonly<
   ),
 };
 
-/** The effect of these settings depends on the DNS. discovery.process.test.ts tests them. */
+/** The effect of these settings depends on the DNS. discovery.integration.test.ts tests them. */
 const WITH_DNS: ReadonlySet<string> = new Set(["discovery-srv", "discovery-srv-name"]);
 
 for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {

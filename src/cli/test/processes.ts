@@ -23,6 +23,8 @@ export interface ProgramOptions {
   readonly command?: readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
   readonly cwd?: string;
+  /** Starts it in its own process group, as a terminal does. */
+  readonly isGroupLeader?: boolean;
 }
 
 /** A running process of the program. */
@@ -42,7 +44,8 @@ export class Program {
     const [file = "", ...first] = options.command ?? [process.execPath, MAIN];
     this.child = spawn(file, [...first, ...args], {
       stdio: "pipe",
-      env: { PATH, HOME, ...options.environment },
+      env: { PATH, HOME, TMPDIR: tmpdir(), ...options.environment },
+      detached: options.isGroupLeader === true,
       ...(options.cwd === undefined ? {} : { cwd: options.cwd }),
     });
     this.child.stdin?.on("error", () => {});
@@ -63,7 +66,8 @@ export class Program {
       });
     });
     context.after(async () => {
-      this.child.kill("SIGKILL");
+      if (options.isGroupLeader === true) this.signalGroup("SIGKILL");
+      else this.child.kill("SIGKILL");
       await this.ended;
     });
   }
@@ -74,6 +78,15 @@ export class Program {
 
   get stderr(): string {
     return this.#stderr;
+  }
+
+  /** Signals a group leader and its descendants, unless they have all exited. */
+  signalGroup(signal: NodeJS.Signals): void {
+    try {
+      if (!this.#isOver) process.kill(-this.child.pid!, signal);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "ESRCH") throw error;
+    }
   }
 
   #tell(): void {

@@ -3,12 +3,13 @@ import { connect, type Client, type ConnectOptions, type Watch, type WatchBatch 
 import { ETCDS, type Ending } from "../../server/test/wire.ts";
 import { Relay } from "../../transport/test/relay.ts";
 
-const MIDDLE = process.env["ETCD_3_6"];
-const INSTALLED = [...ETCDS, ...(MIDDLE === undefined ? [] : [{ version: "3.6", program: MIDDLE }])];
+const ETCD_3_6 = process.env["ETCD_3_6"];
 
-/** `npm run test:peers` builds 3.6 and tests all versions. Otherwise only the newest one is tested. */
-export const TESTED_ETCDS: readonly { readonly version: string; readonly program: string }[] =
-  MIDDLE === undefined ? INSTALLED.slice(-1) : INSTALLED;
+/** Every installed etcd. */
+export const TESTED_ETCDS: readonly { readonly version: string; readonly program: string }[] = [
+  ...ETCDS,
+  ...(ETCD_3_6 === undefined ? [] : [{ version: "3.6", program: ETCD_3_6 }]),
+];
 
 /** With these flags an etcd is ready soon, and grants leases of one second. */
 export const QUICK_ETCD: readonly string[] = ["--heartbeat-interval", "20", "--election-timeout", "200"];

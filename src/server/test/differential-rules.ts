@@ -70,7 +70,7 @@ export const RULES: readonly Rule[] = [
   },
   {
     what: "Unlock of a key that is no lock's",
-    why: "etcd deletes any key that it is given. This server leaves it as it is (server/serve.auth-calls.process.test.ts).",
+    why: "etcd deletes any key that it is given. This server leaves it as it is (server/serve.auth-calls.integration.test.ts).",
     leavesOut: (_step, { unlocksOtherKey }) => unlocksOtherKey,
   },
   {
@@ -107,7 +107,7 @@ export const RULES: readonly Rule[] = [
   },
   {
     what: "a lock for a lease that ended while it waited",
-    why: "etcd 3.4 grants it. Later versions and this server refuse it (server/serve.differential-streams.test.ts).",
+    why: "etcd 3.4 grants it. Later versions and this server refuse it (server/serve.differential-streams.interop.test.ts).",
   },
   {
     what: "progress of a stream with a watch that begins in the future",

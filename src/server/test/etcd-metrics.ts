@@ -262,3 +262,8 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
     instead: "absent: they belong to Go and its library for Prometheus",
   },
 ];
+
+/** Returns the names of the metrics, without the endings that the text format adds. */
+export function namesIn(text: string): string[] {
+  return [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name!);
+}

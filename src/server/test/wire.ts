@@ -173,7 +173,7 @@ export interface Etcd {
 }
 
 /**
- * The installed versions: the one of the system, as Debian packs it, and one that .ci/run builds
+ * The installed versions: the one of the system, as Debian packs it, and one that scripts/install-peers.sh builds
  * (peers/etcd).
  */
 export const ETCDS: readonly Etcd[] = [

@@ -20,7 +20,7 @@ export interface Edit {
 export type Simulate = (options: SimulationOptions) => Promise<SimulationResult>;
 
 /** This path is right from dist/testing/test, where this code runs, and from src/testing/test. */
-const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../src");
+export const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../src");
 
 /**
  * Builds the simulator with these edits. With `source`, it builds that file, which must export a

@@ -9,8 +9,6 @@ const userCalls = (find: string, replace: string): Edit => ({ file: "client/auth
 export interface RightsCanary extends Canary {
   /** The seeds begin here, which saves time if the bug is rare. Default: 1. */
   readonly firstSeed?: number;
-  /** Only `npm run test:peers` looks for it, because the other tests have no time for it. */
-  readonly isExtra?: true;
 }
 
 export const RIGHTS_CANARIES: readonly RightsCanary[] = [
@@ -30,7 +28,6 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
   },
   {
     name: "a watch outlives a right whose revocation has come in a snapshot",
-    isExtra: true,
     edits: [gate("this.#doubt ??= news.doubt;\n      this.#noteChange();", "this.#doubt ??= news.doubt;")],
     profile: { ...RIGHTS, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
@@ -75,7 +72,6 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
   },
   {
     name: "a read is judged only at the door",
-    isExtra: true,
     edits: [
       userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
       userCalls("if (denied === undefined) return answer;", "return answer;"),
@@ -86,7 +82,6 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
   },
   {
     name: "a member denies a right of which it has not heard yet",
-    isExtra: true,
     edits: [
       gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
     ],
@@ -102,7 +97,6 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
   },
   {
     name: "a member without a majority keeps its watches open",
-    isExtra: true,
     edits: [gate("if (leftMs() <= 0) this.#endHolds(", "if (false) this.#endHolds(")],
     profile: STALE_RIGHTS,
     firstSeed: 3,

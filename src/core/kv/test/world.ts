@@ -899,3 +899,5 @@ export const history: fc.Arbitrary<{ revisionsMax: number; bytesMax: number }> =
   revisionsMax: fc.constantFrom(1, 4, 12, 1_000),
   bytesMax: fc.constantFrom(200, 1_000, 1_000_000),
 });
+
+export const actions: fc.Arbitrary<Action[]> = fc.array(action, { minLength: 1, maxLength: 60, size: "max" });

@@ -1,7 +1,7 @@
 /**
  * Stories: interactions that a random schedule would take long to find, told step by step. Each
  * story throws if the given implementation breaks a promise. raft/raft.paper.test.ts runs them
- * with the shipped implementation, raft/raft.canary.test.ts with planted bugs.
+ * with the shipped implementation, raft/raft.mutants.simulation.test.ts with planted bugs.
  */
 import assert from "node:assert/strict";
 import type { MemberRecord } from "../configuration.ts";

@@ -8,7 +8,6 @@ import type { Engine } from "../../../index.ts";
 import type { Server } from "../../serve.ts";
 import { bytes, startServed, type Ending } from "../wire.ts";
 import { idOf, keys, passwordOf, READ, READ_WRITE, ServerAccounts, WRITE } from "./accounts.ts";
-import { IS_LONG } from "./long-form.ts";
 import { BAD_TOKEN, DENIED, NO_USER, OK } from "./outcomes.ts";
 import { call, Ways } from "./ways.ts";
 
@@ -163,8 +162,7 @@ export class PlantedServer extends ServerAccounts {
   async #tryServed(attempts: readonly Attempt[]): Promise<readonly string[]> {
     const wrong: string[] = [];
     for (const { name, needs, send, served = OK, reveals = false, waitsForEvent, undo } of attempts) {
-      // The short form takes only the user with the fewest rights.
-      for (const user of SERVED[needs].slice(0, IS_LONG ? undefined : 1)) {
+      for (const user of SERVED[needs]) {
         const sent = send(this.tokens.get(user));
         const reply = await (waitsForEvent ? this.#writeUntil(sent) : sent);
         if (typeof served === "string" ? reply.outcome !== served : !served.test(reply.outcome))

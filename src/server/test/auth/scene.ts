@@ -1,6 +1,6 @@
 /**
- * Runs a scene with this server, and in the long form again with the etcd 3.7 that NEWEST_ETCD
- * names. The second run proves that the scene expects what etcd does.
+ * Runs a scene against this server. The interop tier also runs it against etcd 3.7, which proves
+ * that the scene expects what etcd does.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -9,7 +9,6 @@ import { inspect, isDeepStrictEqual } from "node:util";
 import { Servers, type ServersOptions } from "../servers.ts";
 import { skipWithout } from "../wire.ts";
 import { ServerAccounts } from "./accounts.ts";
-import { ONLY_LONG } from "./long-form.ts";
 import { Ways, type Call, type ClientTls } from "./ways.ts";
 
 const DOCUMENT = readFileSync(new URL("../../../../docs/compatibility.md", import.meta.url), "utf8").replaceAll(/\s+/g, " ");
@@ -57,15 +56,25 @@ export interface SceneOptions {
   readonly skip?: string | false;
 }
 
-/** Adds the two tests of a scene. */
+export type Target = "this server" | "etcd 3.7";
+
+let targets: readonly Target[] = ["this server"];
+
+/** Chooses the servers for the scenes that are defined after this call. */
+export function runScenesAgainst(...chosen: readonly Target[]): void {
+  targets = chosen;
+}
+
+/** Adds one test of the scene for each target. */
 export function scene(
   name: string,
   run: (start: StartScene, context: TestContext) => Promise<void>,
   options: SceneOptions = {},
 ): void {
-  for (const isOurs of [true, false]) {
-    const skip = options.skip || (!isOurs && (ONLY_LONG || skipWithout("3.7")));
-    void test(`${name} (${isOurs ? "this server" : "etcd 3.7"})`, { skip, timeout: 120_000 }, async (context) => {
+  for (const target of targets) {
+    const isOurs = target === "this server";
+    const skip = options.skip || (!isOurs && skipWithout("3.7"));
+    void test(`${name} (${target})`, { skip, timeout: 120_000 }, async (context) => {
       let missed: readonly string[] = [];
       await run(async (more = [], tls) => {
         const flags = ["--heartbeat-interval", "50", "--election-timeout", "500", "--bcrypt-cost", "4", ...more];

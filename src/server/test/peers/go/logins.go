@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// Uses a server that has users. serve.auth-clients.process.test.ts says which users it has.
+// Uses a server that has users. serve.auth-clients.interop.test.ts says which users it has.
 func logins(endpoint string) {
 	connect := func(user, password string) (*clientv3.Client, error) {
 		return clientv3.New(clientv3.Config{Endpoints: []string{endpoint}, DialTimeout: 20 * time.Second, Username: user, Password: password})

@@ -264,7 +264,7 @@ public final class JetcdClient {
     return Client.builder().endpoints("http://" + address).user(bytes(user)).password(bytes(password)).build();
   }
 
-  /** Uses a server that has users. serve.auth-clients.process.test.ts says which users it has. */
+  /** Uses a server that has users. serve.auth-clients.interop.test.ts says which users it has. */
   private static void logins(String address) throws Exception {
     refused("UNAUTHENTICATED", logIn(address, "app", "wrong").getKVClient().get(bytes("app/k")));
     Client root = logIn(address, "root", "password of root");

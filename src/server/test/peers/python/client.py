@@ -335,7 +335,7 @@ def gateway(host, port):
 
 
 def logins(host, port):
-    """Uses a server that has users. serve.auth-clients.process.test.ts says which users it has."""
+    """Uses a server that has users. serve.auth-clients.interop.test.ts says which users it has."""
 
     def log_in(user, password):
         client = etcd3.client(host=host, port=port, timeout=WAIT_SECONDS, user=user, password=password)

@@ -1,0 +1,184 @@
+#!/usr/bin/env bash
+# Installs the third-party programs that the interop tests run against, into .peers/.
+#
+#   scripts/install-peers.sh [PEER...]    default: every peer
+#
+# A peer is rebuilt only when its recipe or its sources change. It leaves .peers/PEER/env with the
+# variables that tell the tests where it is. A peer whose toolchain is missing is skipped, and so are
+# its tests. Any other failure sets the exit status to 1.
+#
+# The recipes are called by name.
+# shellcheck disable=SC2317,SC2329
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+root=$PWD
+cache=$root/.peers
+server_peers=$root/src/server/test/peers
+
+# The peers are never debugged or profiled, and they compile faster without DWARF and inlining.
+export GOFLAGS="${GOFLAGS-} -modcacherw -trimpath '-gcflags=all=-dwarf=false -l' -ldflags=-w" GOGC=400
+export GOPATH=$cache/.go GOCACHE=$cache/.go/build CARGO_HOME=$cache/.cargo
+
+# Each line has a peer, the program that it needs, and the directory of its sources, if any.
+peers="
+tools       apt-get
+etcd-3.4    apt-get
+etcd-3.7    go      $server_peers/etcd
+go-clients  go      $server_peers/go
+grpc-go     go      $root/src/rpc/test/peers/go
+python      python3
+java        mvn     $server_peers/java
+h2spec      go
+etcd-3.6    go
+etcd-tests  go      $server_peers/etcd
+kubernetes  go      $server_peers/kubernetes
+rust        cargo   $server_peers/rust
+chromium    apt-get
+"
+
+# A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
+provide() { printf '%s\n' "$@" >>./env; }
+
+as_root() { if [[ $EUID -eq 0 ]]; then "$@"; else sudo --non-interactive "$@"; fi; }
+
+# Takes COMMAND=PACKAGE pairs, and installs the packages whose command is missing.
+apt_install() {
+  local pair missing=()
+  for pair; do command -v "${pair%=*}" || missing+=("${pair#*=}"); done
+  [[ ${#missing[@]} -gt 0 ]] || return 0
+  as_root apt-get update -q
+  as_root env DEBIAN_FRONTEND=noninteractive apt-get install -yq --no-install-recommends "${missing[@]}"
+}
+
+# Copies a Go module out of the module cache, so that it can be modified.
+copy_module() {
+  cp -r "$(go mod download -json "$1" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')" module
+  chmod -R u+w module
+}
+
+install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fish; }
+
+install_chromium() { apt_install chromium=chromium; }
+
+install_etcd-3.4() {
+  # Unpacked rather than installed, because the package starts a service on port 2379.
+  apt-get download etcd-server etcd-client || { as_root apt-get update -q && apt-get download etcd-server etcd-client; }
+  for package in *.deb; do dpkg --extract "$package" .; done
+  usr/bin/etcd --version | grep -F 'Version: 3.4.'
+  provide "PATH=$PWD/usr/bin"
+}
+
+install_etcd-3.6() {
+  go mod init peer
+  go get go.etcd.io/etcd/server/v3@v3.6.18
+  go build -o etcd go.etcd.io/etcd/server/v3
+  provide "ETCD_3_6=$PWD/etcd"
+}
+
+install_etcd-3.7() {
+  go -C "$1" build -o "$PWD/" . go.etcd.io/etcd/etcdctl/v3
+  provide "NEWEST_ETCD=$PWD/etcd-peer" "NEWEST_ETCDCTL=$PWD/etcdctl"
+}
+
+install_etcd-tests() {
+  copy_module "go.etcd.io/etcd/tests/v3@$(sed -n 's|^\tgo.etcd.io/etcd/server/v3 ||p' "$1/go.mod")"
+  # The module replaces its siblings with relative paths, which do not exist beside the copy.
+  sed -i.orig '/^toolchain /d; / => \.\.\//d' module/go.mod
+  go -C module test -mod=mod -vet=off -c -tags e2e -o common/auth-tests ./common
+  go -C module test -mod=mod -vet=off -c -o e2e/auth-tests ./e2e
+  provide "ETCD_AUTH_TESTS=$PWD/module"
+}
+
+install_kubernetes() {
+  copy_module k8s.io/apiserver@v0.37.4
+  # The storage tests start etcd through this package. The replacement starts d-engine instead.
+  cp "$1/test_server.go" module/pkg/storage/etcd3/testserver/
+  go -C module/pkg/storage/etcd3 test -vet=off -c -o storage-tests .
+  provide "KUBERNETES_STORAGE_TESTS=$PWD/module/pkg/storage/etcd3/storage-tests"
+}
+
+install_go-clients() {
+  go -C "$1" build -o "$PWD/etcd-client" .
+  provide "ETCD_GO_CLIENT=$PWD/etcd-client"
+}
+
+install_grpc-go() {
+  go -C "$1" build -o "$PWD/go-peer" .
+  provide "RPC_GO_PEER=$PWD/go-peer"
+}
+
+install_h2spec() {
+  go mod init peer
+  go get github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible
+  go build -o h2spec github.com/summerwind/h2spec/cmd/h2spec
+  provide "RPC_H2SPEC=$PWD/h2spec"
+}
+
+install_python() {
+  python3 -m venv venv
+  # etcd3's generated messages need the protobuf runtime of their time.
+  venv/bin/pip install --no-compile grpcio etcd3 'protobuf<3.21'
+  # etcd3-py is also imported as etcd3, so it gets a directory of its own.
+  venv/bin/pip install --no-compile --target etcd3-py etcd3-py
+  venv/bin/pip install --no-compile --target patroni 'patroni[etcd3,psycopg3]==4.1.5'
+  provide "RPC_PYTHON=$PWD/venv/bin/python" "ETCD_PYTHON=$PWD/venv/bin/python"
+  provide "ETCD_PYTHON_GATEWAY=$PWD/etcd3-py" "ETCD_PYTHON_PATRONI=$PWD/patroni"
+}
+
+install_java() {
+  mvn -q -B -f "$1/pom.xml" -Dmaven.repo.local="$cache/.m2" dependency:build-classpath -Dmdep.outputFile="$PWD/class-path"
+  javac -d classes -cp "$(cat class-path)" "$1/JetcdClient.java"
+  provide "ETCD_JAVA_CLASS_PATH=$(cat class-path):$PWD/classes"
+}
+
+install_rust() {
+  # The client generates its messages with protoc.
+  apt_install protoc=protobuf-compiler
+  CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --manifest-path "$1/Cargo.toml" --target-dir target
+  mv target/debug/d-engine-peer .
+  rm -rf target
+  provide "D_ENGINE_RUST_CLIENT=$PWD/d-engine-peer"
+}
+
+install() {
+  local peer=$1 needs=$2 sources=$3 stamp began=$SECONDS
+  local directory=$cache/$peer
+  stamp=$({ echo "$root"; declare -f "install_$peer"; [[ -z $sources ]] || find "$sources" -type f | sort | while read -r file; do cat "$file"; done; } | cksum)
+  # System packages are not in the cache, so a recipe that provides nothing checks them every time.
+  if [[ -f $directory/env && -f $directory/stamp && $(<"$directory/stamp") == "$stamp" ]]; then return 0; fi
+  if ! command -v "$needs" >/dev/null; then
+    echo "peer $peer: skipped, because $needs is not installed"
+    return 0
+  fi
+  rm -rf "$directory"
+  mkdir -p "$directory"
+  # Not in a condition, where bash would ignore -e.
+  (set -e; cd "$directory"; "install_$peer" "$sources") </dev/null >"$cache/$peer.log" 2>&1
+  local status=$?
+  if [[ $status -ne 0 ]]; then
+    rm -rf "$directory"
+    echo "peer $peer: FAILED, see .peers/$peer.log"
+    tail -n 5 "$cache/$peer.log" | sed 's/^/  /'
+    return 1
+  fi
+  echo "$stamp" >"$directory/stamp"
+  echo "peer $peer: installed ($((SECONDS - began)) s)"
+}
+
+known=$(awk 'NF { printf " %s", $1 }' <<<"$peers")
+for peer; do
+  if [[ "$known " != *" $peer "* ]]; then
+    echo "unknown peer $peer; the peers are:$known" >&2
+    exit 2
+  fi
+done
+
+status=0
+while read -r peer needs sources; do
+  if [[ -n $peer && ($# -eq 0 || " $* " == *" $peer "*) ]]; then
+    install "$peer" "$needs" "$sources"
+    # shellcheck disable=SC2181 # as in install(): a condition would disable -e in the recipe
+    [[ $? -eq 0 ]] || status=1
+  fi
+done <<<"$peers"
+exit $status

@@ -1,0 +1,32 @@
+// A node:test reporter that writes one JSON line for each event, for scripts/test.mjs to read.
+
+/** Sets the events apart from anything else that a test writes to standard output. */
+export const MARKER = "\u001E";
+
+/** The totals that node:test appends, such as "pass 12". */
+const SUMMARY_LINE = /^\w+ [\d.]+$/;
+
+/** Returns the test's own error, without the wrapper that node:test adds. */
+function describe(error) {
+  const inner = error?.code === "ERR_TEST_FAILURE" && error.cause !== undefined ? error.cause : error;
+  return String(inner?.stack ?? inner);
+}
+
+export default async function* report(events) {
+  /** The top-level test around the current one. Only that can be selected by name. */
+  let topLevel;
+  for await (const { type, data } of events) {
+    const { name, details, skip = data.todo } = data;
+    let event;
+    if (type === "test:start" && data.nesting === 0) topLevel = name;
+    else if (type === "test:dequeue") event = { kind: "started", name };
+    else if (type === "test:diagnostic" && !SUMMARY_LINE.test(data.message)) event = { kind: "note", text: data.message };
+    else if (type === "test:pass" && skip !== undefined) event = { kind: "skipped", name, reason: String(skip) };
+    else if (type === "test:pass" && details.type !== "suite") event = { kind: "passed", name, ms: details.duration_ms };
+    else if (type === "test:fail" && details.error?.failureType !== "subtestsFailed")
+      event = { kind: "failed", name, topLevel, error: describe(details.error) };
+    if (event !== undefined) yield `${MARKER}${JSON.stringify(event)}\n`;
+  }
+  // A process that exits in the middle of its tests never gets here.
+  yield `${MARKER}${JSON.stringify({ kind: "finished" })}\n`;
+}

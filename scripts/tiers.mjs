@@ -1,0 +1,42 @@
+// Assigns each test file to exactly one tier, by the word before ".test.ts" in its name.
+import { existsSync, readFileSync, readdirSync } from "node:fs";
+import path from "node:path";
+import { filesUnder, root } from "./prepare.mjs";
+
+/**
+ * `filesPerCore` exceeds 1 where tests spend much of their time waiting for timers and sockets.
+ * `fileMinutesMax` only ends a hang: it allows for a machine that is several times slower.
+ */
+export const TIERS = {
+  quick: { command: "npm test", filesPerCore: 1.5, fileMinutesMax: 5 },
+  integration: { command: "npm run test:integration", filesPerCore: 2, fileMinutesMax: 15 },
+  simulation: { command: "npm run test:simulation", filesPerCore: 1, fileMinutesMax: 60 },
+  interop: { command: "npm run test:interop", filesPerCore: 1.5, fileMinutesMax: 20 },
+};
+
+/** Returns the tier of a test file, and whether the file needs the machine to itself. */
+export function classify(file) {
+  const [, serial, tier = "quick"] = /(?:(\.serial)?\.(integration|simulation|interop))?\.test\.[jt]s$/.exec(file);
+  return { tier, isSerial: serial !== undefined };
+}
+
+/** Returns the test files whose source path contains one of the words, or all of them. */
+export function testFiles(words) {
+  return [...filesUnder(path.join(root, "src"))]
+    .map((file) => path.relative(root, file).replaceAll(path.sep, "/"))
+    .filter((source) => source.endsWith(".test.ts") && (words.length === 0 || words.some((word) => source.includes(word))))
+    .toSorted((a, b) => (a < b ? -1 : 1))
+    .map((source) => ({ source, compiled: path.join(root, source.replace(/^src(.*)ts$/, "dist$1js")), ...classify(source) }));
+}
+
+/** Returns the variables that tell the interop tests where scripts/install-peers.sh has put the peers. */
+export function peerEnvironment() {
+  const cache = path.join(root, ".peers");
+  const files = existsSync(cache) ? readdirSync(cache).map((peer) => path.join(cache, peer, "env")) : [];
+  const environment = { PATH: process.env.PATH };
+  for (const file of files.filter((each) => existsSync(each))) {
+    for (const [, name, value] of readFileSync(file, "utf8").matchAll(/^(\w+)=(.*)$/gm))
+      environment[name] = name === "PATH" ? `${value}${path.delimiter}${environment.PATH}` : (process.env[name] ?? value);
+  }
+  return environment;
+}

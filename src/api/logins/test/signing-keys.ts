@@ -1,0 +1,40 @@
+/** One key of each kind that can sign tokens, in files that are removed after the tests. */
+import { generateKeyPairSync, randomBytes, type KeyObject } from "node:crypto";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { after } from "node:test";
+import type { SignedTokenOptions } from "../token-keys.ts";
+import type { KeyPairKeyObjectResult } from "node:crypto";
+
+export const directory: string = mkdtempSync(path.join(tmpdir(), "token-keys-"));
+after(() => rmSync(directory, { recursive: true }));
+
+export const curve = (namedCurve = "P-256"): KeyPairKeyObjectResult => generateKeyPairSync("ec", { namedCurve });
+export const RSA: KeyPairKeyObjectResult = generateKeyPairSync("rsa", { modulusLength: 2048 });
+export const EC: KeyPairKeyObjectResult = curve();
+export const ED: KeyPairKeyObjectResult = generateKeyPairSync("ed25519");
+
+export function pem(
+  key: KeyObject,
+  type: "pkcs1" | "sec1" | "pkcs8" | "spki" = key.type === "public" ? "spki" : "pkcs8",
+): string {
+  return String(key.export({ type, format: "pem" }));
+}
+
+export function file(name: string, content: string | Uint8Array): string {
+  writeFileSync(path.join(directory, name), content);
+  return path.join(directory, name);
+}
+
+export const KINDS: readonly (SignedTokenOptions & { readonly privateKey: string })[] = [
+  {
+    algorithm: "RS256",
+    privateKey: file("rsa", pem(RSA.privateKey, "pkcs1")),
+    publicKey: file("rsa.pub", pem(RSA.publicKey, "pkcs1")),
+  },
+  { algorithm: "PS384", privateKey: file("pss", pem(RSA.privateKey)) },
+  { algorithm: "ES512", privateKey: file("ec", pem(curve("P-521").privateKey, "sec1")) },
+  { algorithm: "EdDSA", privateKey: file("ed", pem(ED.privateKey)) },
+  { algorithm: "HS256", privateKey: file("secret", Buffer.concat([randomBytes(32), Buffer.from("\n")])) },
+];

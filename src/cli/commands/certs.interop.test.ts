@@ -1,0 +1,19 @@
+/** Tests the certificates of `d-engine certs` with a real etcdctl. */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import path from "node:path";
+import { test } from "node:test";
+import { temporaryDirectory } from "../test/processes.ts";
+import { run } from "../test/world.ts";
+import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
+
+const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).status === 0 ? false : "there is no etcdctl on this machine";
+
+test("etcdctl uses the certificates of a client", { timeout: 120_000, skip: NO_ETCDCTL }, async (context) => {
+  const directory = temporaryDirectory(context);
+  await run(["certs", "create", ...NAMES.map((name) => `${name}=127.0.0.1`), "app", "--dir", path.join(directory, "certs")]);
+  const cluster = await SecureCluster.start(context, directory);
+  assert.equal(cluster.etcdctl("put", "a", "b"), "OK\n");
+  assert.equal(cluster.etcdctl("get", "a", "--print-value-only"), "b\n");
+  assert.equal(cluster.etcdctl("member", "list").trimEnd().split("\n").length, 3);
+});

@@ -1,0 +1,20 @@
+/** Simulates views under faults. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { buildSimulator } from "../../../testing/test/canary-bundle.ts";
+import { simulate } from "./test/view-simulation.ts";
+
+test("views equal the store at their revision while members crash, pause and are cut off", async () => {
+  for (const seed of [1, 2]) assert.ok((await simulate(seed)) >= 90);
+});
+
+test("the planted bug is found: a view skips a revision", async (context) => {
+  const edit = {
+    file: "client/recipes/data/followed-range.ts",
+    find: "this.#apply(change);",
+    replace: "if (++this.steps !== 9) this.#apply(change);",
+  };
+  const built = await buildSimulator<typeof simulate>([edit], "client/recipes/data/test/view-simulation.ts");
+  context.after(built.close);
+  await assert.rejects(built.simulate(1), /a view differs from the store/);
+});

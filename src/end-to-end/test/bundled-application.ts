@@ -1,0 +1,40 @@
+/** The application that the bundler tests build, and its expected output. */
+
+/** Serves an engine on disk, writes to it through connect() under a lock, and reads over HTTP. */
+export const APPLICATION = `
+import { Engine } from "d-engine";
+import { connect } from "d-engine/client";
+import { serve } from "d-engine/server";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+async function main() {
+  const dataDir = mkdtempSync(join(tmpdir(), "d-engine-toolchain-data-"));
+  const engine = await Engine.open({ dataDir });
+  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 2 });
+  engine.schedule("needs the cron library", "0 3 * * *", () => {});
+  let onThread;
+  const threadHasSpoken = new Promise((resolve) => (onThread = resolve));
+  const log = ({ level, message, fields }) => (level === "error" || fields.thread === "leases") && onThread(message);
+  const client = await connect({ endpoints: server.addresses, connectTimeoutMs: 20000, log });
+  await client.withLock("l", async () => client.put("a", (await threadHasSpoken).replace("connected", "served")));
+  await client.close();
+  console.log(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text(), "by", server.frontEnds);
+  await server.close();
+  await engine.close();
+  rmSync(dataDir, { recursive: true, force: true });
+}
+// Node.js would print the line of an error too, which is the whole program after a bundler.
+main().catch((error) => {
+  console.error(String(error));
+  process.exitCode = 1;
+});
+`;
+
+const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
+const canHaveSeveral = process.platform === "linux" && (major > 22 || (major === 22 && minor >= 12));
+export const SERVED: string = `served by ${canHaveSeveral ? 2 : 1}\n`;
+
+/** The minifier of webpack 5.114.1 can drop the code of a function. docs/production.md warns of it. */
+export const WEBPACK = "webpack@5.114.3";

@@ -1,0 +1,40 @@
+/** Runs the compiled examples. */
+import { spawn } from "node:child_process";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+
+export const root: string = fileURLToPath(new URL("../../..", import.meta.url));
+export const examples: string = path.join(root, "examples/dist");
+
+interface Ended {
+  readonly code: number | null;
+  readonly output: string;
+  readonly ms: number;
+}
+
+/**
+ * Runs a program in a directory of its own. Its standard input is empty, or an open pipe without
+ * data, or has these lines.
+ */
+export function run(
+  file: string,
+  args: readonly string[],
+  input: { readonly kind: "none" } | { readonly kind: "silent" } | { readonly kind: "lines"; readonly text: string },
+  cwd: string,
+): Promise<Ended> {
+  const started = performance.now();
+  const child = spawn(process.execPath, [file, ...args], {
+    cwd,
+    stdio: [input.kind === "none" ? "ignore" : "pipe", "pipe", "pipe"],
+  });
+  let output = "";
+  child.stdout?.on("data", (bytes: Buffer) => (output += String(bytes)));
+  child.stderr?.on("data", (bytes: Buffer) => (output += String(bytes)));
+  if (input.kind === "lines") child.stdin?.end(input.text);
+  return new Promise((resolve) => {
+    child.on("close", (code) => {
+      child.stdin?.destroy();
+      resolve({ code, output, ms: performance.now() - started });
+    });
+  });
+}

@@ -1,0 +1,126 @@
+/** Other tools use the package: the oldest supported TypeScript compiles it, and Jest tests it. */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { before, test, type TestContext } from "node:test";
+import { install, runNode, write } from "./test/toolchain.ts";
+
+/** The tools are installed in this directory. */
+let installed: string | undefined;
+before(() => {
+  installed = install(["jest@30.5.2", "typescript@5.7.2", "@types/node@20.19.43"]);
+});
+
+function toolsOrSkip(t: TestContext): string | undefined {
+  if (installed === undefined) t.skip("the tools cannot be installed from npm here");
+  return installed;
+}
+
+/** Uses every entry of the package, and makes a mistake that only the types can reveal. */
+const TYPED = `
+import { Engine, EngineError, type KeyValue } from "d-engine";
+import { connect, type Client } from "d-engine/client";
+import { RaftNode } from "d-engine/raft";
+import { serve } from "d-engine/server";
+import { openDiskStorage } from "d-engine/storage";
+import { createTestCluster } from "d-engine/testing";
+
+export async function main(): Promise<void> {
+  const engine = await Engine.open({ dataDir: "memory:", name: process.env["NAME"] });
+  const kv: KeyValue | undefined = await engine.get("a");
+  // @ts-expect-error a value is text or bytes
+  await engine.put("a", 2);
+  const client: Client = await connect("127.0.0.1:2379");
+  console.log(client, kv?.text(), EngineError.is(undefined), RaftNode.open, serve, openDiskStorage, createTestCluster);
+  await engine.close();
+}
+`;
+
+test("the oldest TypeScript that is supported finds the types from CommonJS and from ES modules", { timeout: 600_000 }, (t) => {
+  // docs/api.md and docs/production.md name this version.
+  for (const page of ["api", "production"])
+    assert.match(
+      readFileSync(new URL(`../../docs/${page}.md`, import.meta.url), "utf8"),
+      /types need TypeScript\s+5\.7 or later/,
+    );
+  const directory = toolsOrSkip(t);
+  if (directory === undefined) return;
+  write(directory, { "main.ts": TYPED });
+  for (const [module, moduleResolution] of [
+    ["commonjs", "node10"],
+    ["nodenext", "nodenext"],
+  ] as const) {
+    const options = { module, moduleResolution, target: "es2022", lib: ["es2023", "esnext.disposable"], types: ["node"] };
+    // The compiler also checks the package's own declarations.
+    const compilerOptions = { ...options, strict: true, exactOptionalPropertyTypes: true, skipLibCheck: false, noEmit: true };
+    write(directory, { "tsconfig.json": JSON.stringify({ compilerOptions, files: ["main.ts"] }) });
+    runNode(directory, "node_modules/typescript/bin/tsc", "-p", ".");
+  }
+});
+
+test(
+  "Jest's CommonJS tests load every entry of the package, and run an engine, a server and a cluster",
+  { timeout: 600_000 },
+  (t) => {
+    const directory = toolsOrSkip(t);
+    if (directory === undefined) return;
+    write(directory, {
+      "engine.integration.test.js": `
+      const { mkdtempSync, rmSync } = require("node:fs");
+      const { tmpdir } = require("node:os");
+      const { join } = require("node:path");
+      const { Engine, EngineError } = require("d-engine");
+      const { connect } = require("d-engine/client");
+      const { RaftNode } = require("d-engine/raft");
+      const { serve } = require("d-engine/server");
+      const { createMemoryStorage } = require("d-engine/storage");
+      const { createTestCluster } = require("d-engine/testing");
+
+      let engine;
+      let dataDir;
+      beforeAll(async () => {
+        dataDir = mkdtempSync(join(tmpdir(), "d-engine-jest-"));
+        engine = await Engine.open({ dataDir });
+      });
+      afterAll(async () => {
+        await engine.close();
+        rmSync(dataDir, { recursive: true, force: true });
+      });
+
+      test("text and bytes are written and read", async () => {
+        await engine.put("a", "1");
+        await engine.put(new Uint8Array([98]), Buffer.from("2"));
+        expect((await engine.range({ all: true })).kvs.map((kv) => kv.text())).toEqual(["1", "2"]);
+        const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+        const client = await connect({ endpoints: server.addresses, connectTimeoutMs: 20000 });
+        expect((await client.withLock("l", () => client.get("b"))).text()).toBe("2");
+        await client.close();
+        await server.close();
+      });
+      test("errors have their codes", async () => {
+        const error = await engine.put("a", 1).catch((error) => error);
+        expect(EngineError.is(error, "INVALID_ARGUMENT")).toBe(true);
+        expect(error).toBeInstanceOf(EngineError);
+      });
+      test("the cron library is found", () => {
+        expect(engine.schedule("nightly", "0 3 * * *", () => {}).nextAt.getUTCHours()).toBe(3);
+      });
+      test("a server serves", async () => {
+        const server = await serve(engine, { listen: "127.0.0.1:0" });
+        expect(await (await fetch("http://" + server.addresses[0] + "/kv/a")).text()).toBe("1");
+        await server.close();
+      });
+      test("a cluster in one thread works", async () => {
+        const cluster = await createTestCluster();
+        expect((await (await cluster.leader()).put("a", "1")).revision).toBe(2);
+        await cluster[Symbol.asyncDispose]();
+      });
+      test("the other entries are there", () => {
+        expect([typeof RaftNode.open, typeof createMemoryStorage]).toEqual(["function", "function"]);
+      });`,
+    });
+    assert.match(
+      runNode(directory, "node_modules/jest/bin/jest.js", "engine.integration.test.js"),
+      /^Tests: +6 passed, 6 total$/m,
+    );
+  },
+);

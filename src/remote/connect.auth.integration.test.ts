@@ -1,0 +1,141 @@
+/** Tests connect() with auth on: logins, tokens that end, rights that are taken, and `client.auth`. */
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { clientMethod } from "../api/codec/client-methods.ts";
+import { connect, type LogRecord } from "../index.ts";
+import { Servers } from "../server/test/servers.ts";
+import { startServed } from "../server/test/wire.ts";
+import { batchesOf, block, connected } from "./test/clients.ts";
+import { APP_LOGIN, ROOT_LOGIN, startServedWithUsers } from "./test/users.ts";
+import { useAuth } from "./test/use-auth.ts";
+
+const APP_KEYS = { prefix: "app/" };
+const PATIENT = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };
+const INLINE = { ...PATIENT, thread: "inline" } as const;
+
+describe("connect() with auth on", { timeout: 120_000 }, () => {
+  test("a client has the rights of its password or token, and one without either is refused", async (context) => {
+    const { address, client: wire } = await startServedWithUsers(context, APP_KEYS);
+    const options = { endpoints: [address], ...INLINE };
+    for (const auth of [undefined, { username: "app", password: "wrong" }, { token: "wrong" }])
+      await assert.rejects(connect({ ...options, auth }), { code: "UNAUTHENTICATED" });
+    const { token } = await wire.call("etcdserverpb.Auth", "Authenticate", { name: "app", password: "right" });
+    for (const auth of [APP_LOGIN, { token }, { token: () => token }]) {
+      const client = await connected(context, { ...options, auth });
+      const [allowed, denied] = await Promise.allSettled([client.put("app/k", "v"), client.put("other", "v")]);
+      assert.deepEqual([allowed.status, denied.status], ["fulfilled", "rejected"]);
+      const calls = [client.get("other"), client.watch("other").ready(), client.lock("other"), client.auth.users()];
+      await Promise.all(calls.map((call) => assert.rejects(call, { code: "PERMISSION_DENIED", mayHaveApplied: false })));
+    }
+  });
+
+  test("writes are applied once and in order while tokens end, and a watch misses none", async (context) => {
+    const { address, auth, engine } = await startServedWithUsers(context, APP_KEYS);
+    const links: string[] = [];
+    const log = ({ message }: LogRecord): void => void (message === "connected" && links.push(message));
+    const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN, log });
+    const next = batchesOf(client.watch("app/n"));
+    const writes: Promise<number>[] = [];
+    // Each round sets the password again, which ends the tokens while writes are under way.
+    for (let round = 0; round < 5; round++) {
+      const before = links.length;
+      const changed = auth.changePassword("app", "right");
+      while (links.length === before) {
+        writes.push(client.increment("app/n", 1));
+        await sleep(1);
+      }
+      await changed;
+    }
+    assert.deepEqual(
+      await Promise.all(writes),
+      writes.map((_, at) => at + 1),
+    );
+    const { version, createRevision } = (await engine.get("app/n"))!;
+    assert.equal(version, writes.length);
+    for (const at of writes.keys()) assert.equal((await next()).revision, createRevision + at);
+  });
+
+  test("a client goes on when it turns auth on and off itself, and when it sets its own password", async (context) => {
+    const { address, auth } = await startServedWithUsers(context, APP_KEYS);
+    await auth.disable();
+    const client = await connected(context, { endpoints: [address], ...INLINE, auth: ROOT_LOGIN });
+    const next = batchesOf(client.watch("k"));
+    const steps = [() => client.auth.enable(), () => client.auth.changePassword("root", "right"), () => client.auth.disable()];
+    for (const step of [...steps, ...steps.slice(0, 1)]) {
+      await step();
+      const { revision } = await client.put("k", "v");
+      assert.equal((await next()).revision, revision);
+    }
+  });
+
+  test("after a change of its password a client is told UNAUTHENTICATED, and it works again with the old one", async (context) => {
+    const { address, auth } = await startServedWithUsers(context, APP_KEYS);
+    const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN });
+    const watch = client.watch("app/k");
+    const lock = await client.lock("app/l", { ttlMs: 1_000 });
+    await auth.changePassword("app", "another");
+    const refused = { code: "UNAUTHENTICATED", message: /authentication failed/, mayHaveApplied: false };
+    const began = performance.now();
+    await Promise.all(
+      [batchesOf(watch)(), client.put("app/k", ""), client.get("app/k")].map((call) => assert.rejects(call, refused)),
+    );
+    assert.ok(performance.now() - began < PATIENT.timeoutMs / 2, "the calls do not wait until their time is over");
+    if (!lock.signal.aborted) await once(lock.signal, "abort");
+    await auth.changePassword("app", "right");
+    while (!(await client.put("app/k", "").then(Boolean, () => false))) await sleep(50);
+  });
+
+  test("a watch, a lock and the wait for a lock end when their right is taken, and other leases stay", async (context) => {
+    const { address, auth } = await startServedWithUsers(context, APP_KEYS);
+    const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN });
+    const watch = client.watch(APP_KEYS, { only: "deletes" });
+    const [lock, lease] = await Promise.all([client.lock("app/l", { ttlMs: 3_000 }), client.lease({ ttlMs: 3_000 })]);
+    const waiting = assert.rejects(client.lock("app/l", { timeoutMs: Number.POSITIVE_INFINITY }), { code: "PERMISSION_DENIED" });
+    while ((await client.count(APP_KEYS)) < 2) await sleep(10);
+    await auth.revokeRole("app", "app");
+    await Promise.all([waiting, assert.rejects(batchesOf(watch)(), { code: "PERMISSION_DENIED" })]);
+    if (!lock.signal.aborted) await once(lock.signal, "abort");
+    assert.throws(() => lock.throwIfLost(), { code: "LOST" });
+    assert.equal(lease.signal.aborted, false);
+  });
+
+  test("a stream whose token is bad is ended, also if its client ignores the notice", async (context) => {
+    const { auth, client: wire } = await startServedWithUsers(context, APP_KEYS);
+    const { token } = await wire.call("etcdserverpb.Auth", "Authenticate", { name: "app", password: "right" });
+    const stream = wire.rpc.stream(clientMethod("d_engine.remote.Remote", "Calls"), { headers: ["token", token] });
+    stream.send({ hello: 0 });
+    const told: string[] = [];
+    await assert.rejects(async () => {
+      for await (const { fields } of stream) if (told.push(fields) === 1) await auth.deleteUser("app");
+    }, /invalid auth token/);
+    assert.match(told[0]!, /"user":"app"/);
+    assert.match(told.at(-1)!, /"kind":"failed","call":0,.*UNAUTHENTICATED/);
+  });
+});
+
+test("the thread that renews leases logs in again while the application is blocked", { timeout: 60_000 }, async (context) => {
+  const flags = ["--bcrypt-cost", "4", "--auth-token-ttl", "1", "--auth-token-ends-streams"];
+  const { addresses: endpoints } = await Servers.start(context, "ours", 1, { flags: () => flags });
+  const messages: string[] = [];
+  const log = ({ message, fields }: LogRecord): void => void (fields["thread"] === "leases" && messages.push(message));
+  const client = await connected(context, { endpoints, ...PATIENT, auth: ROOT_LOGIN, log });
+  await client.auth.addUser({ name: "root", password: "right", roles: ["root"] });
+  await client.auth.enable();
+  const lease = await client.lease({ ttlMs: 2_000 });
+  while (!messages.includes("connected")) await sleep(10);
+  block(2_500);
+  assert.ok(lease.remainingMs() > 0);
+  await client.put("k", "v", { lease });
+  assert.ok(messages.includes("the connection is lost"), "the stream has ended with its token");
+});
+
+for (const protocol of ["auto", "etcd"] as const) {
+  test(`client.auth changes the users and roles of this server: protocol ${protocol}`, async (context) => {
+    const endpoints = [(await startServed(context, { auth: { bcryptCost: 4 } }, { thread: "inline" })).address];
+    const client = await connected(context, { endpoints, ...INLINE, protocol, auth: ROOT_LOGIN });
+    assert.deepEqual(await client.auth.status(), { enabled: false, revision: 1 });
+    await useAuth(client, endpoints);
+  });
+}

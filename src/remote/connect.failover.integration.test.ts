@@ -1,0 +1,51 @@
+/** connect() to servers in processes of their own, which are killed and stopped. */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { test } from "node:test";
+import type { LogRecord } from "../index.ts";
+import { Servers } from "../server/test/servers.ts";
+import { block, connected } from "./test/clients.ts";
+import { checkFailover } from "./test/failover.ts";
+
+test("a client finds the cluster from one endpoint, and goes on when leaders hang or die", (context) =>
+  checkFailover(context, "ours"));
+
+test("a lease is renewed while its application is blocked, but not inline, and not beyond appLagMsMax", async (context) => {
+  const { addresses } = await Servers.start(context, "ours", 1);
+  const messages: string[] = [];
+  const options = { endpoints: addresses, connectTimeoutMs: 10_000 };
+  const log = ({ message, fields }: LogRecord): void => void (fields["thread"] ?? messages.push(message));
+  const client = await connected(context, { ...options, silenceMsMax: 2_000, log });
+  const inline = await (await connected(context, { ...options, thread: "inline" })).lease({ ttlMs: 2_000 });
+  const [kept, impatient] = await Promise.all([client.lease({ ttlMs: 2_000 }), client.lease({ ttlMs: 2_000, appLagMsMax: 100 })]);
+  block(2_600);
+  assert.deepEqual([kept.remainingMs() > 0, inline.remainingMs(), impatient.remainingMs()], [true, 0, 0]);
+  await client.put("k", "v", { lease: kept });
+  assert.ok(!messages.includes("the connection is lost"), "a client does not take its own absence for silence");
+});
+
+test("d-engine/client loads no node and no server, starts a thread only for a lease, and lets the process end", async (context) => {
+  const { addresses } = await Servers.start(context, "ours", 1);
+  const hook = `import { writeSync } from "node:fs"; export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));`;
+  const run = (program: string): string => {
+    const head = `(await import("node:module")).register(${JSON.stringify(`data:text/javascript,${encodeURIComponent(hook)}`)});`;
+    return execFileSync(process.execPath, ["--input-type=module", "-e", head + program], { encoding: "utf8", timeout: 30_000 });
+  };
+  const output = run(`
+    const { connect } = await import("d-engine/client");
+    let threads = 0;
+    process.on("worker", () => threads++);
+    const client = await connect({ endpoints: ["${addresses[0]}"], connectTimeoutMs: 10000, timeoutMs: 60000 });
+    await client.put("k", "v");
+    const before = threads;
+    await client.lock("a");
+    await client.lock("b");
+    await client.close();
+    console.log("threads", before, threads);`);
+  assert.match(output, /remote\/routing\/router\.js[^]*threads 0 1/);
+  assert.doesNotMatch(
+    output,
+    /dist\/(server\/|api\/services|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js|.*worker)/,
+  );
+  assert.doesNotMatch(run(`await import("d-engine");`), /dist\/(rpc|api|remote\/(?!connect\.js))/);
+});

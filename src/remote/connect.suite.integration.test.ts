@@ -1,0 +1,37 @@
+/** Runs the promises of every client through connect() to this package's server. */
+import { describe, test } from "node:test";
+import { clientSuite } from "../client/test/client-suite.ts";
+import { startServed } from "../server/test/wire.ts";
+import { connected } from "./test/clients.ts";
+import { APP_LOGIN, ROOT_LOGIN, startServedWithUsers } from "./test/users.ts";
+
+describe("connect() to this package's server", () => {
+  for (const { name, run } of clientSuite) {
+    test(name, { timeout: 60_000 }, async (context) => {
+      const { address } = await startServed(context, {}, { thread: "inline" });
+      const client = await connected(context, address);
+      await run(client);
+      await client.close();
+    });
+  }
+});
+
+/** The cases that compact, hash, back up or list all leases, by the beginning of their names. */
+const FOR_ROOT: readonly string[] = [
+  "after a compaction",
+  "the hash of a revision",
+  "a backup has everything",
+  "a revoked lease deletes",
+  "a key with a time to live has a lease",
+  "invalid options of a lease",
+];
+
+describe("connect() to this package's server, as a user while auth is on", { concurrency: 4 }, () => {
+  for (const { name, run } of clientSuite) {
+    test(name, { timeout: 60_000 }, async (context) => {
+      const { address } = await startServedWithUsers(context, { all: true });
+      const auth = FOR_ROOT.some((beginning) => name.startsWith(beginning)) ? ROOT_LOGIN : APP_LOGIN;
+      await run(await connected(context, { endpoints: [address], connectTimeoutMs: 10_000, thread: "inline", auth }));
+    });
+  }
+});

@@ -1,0 +1,55 @@
+/** Runs the client conformance suite through connect() against real etcd servers. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { clientSuite } from "../client/test/client-suite.ts";
+import { counterSuite } from "../client/test/counter-suite.ts";
+import { Servers } from "../server/test/servers.ts";
+import { connected, QUICK_ETCD, TESTED_ETCDS } from "./test/clients.ts";
+import { skipWithout } from "../server/test/wire.ts";
+
+/** The cases that need what etcd cannot do, by the beginning of their names. Each must be refused. */
+const LACKING: Readonly<Record<string, string>> = {
+  "status() returns": "maintenance.status",
+  "the hash of a revision": "maintenance.hash",
+  "a backup has everything": "maintenance.backup",
+  "a key with a time to live": "ttlMs of a key",
+};
+/**
+ * Debian's etcd 3.4.23 lacks more, because its answers to requests for progress cannot be trusted.
+ */
+const LACKING_IN_3_4 = {
+  ...LACKING,
+  "a watch reports its progress": "watch.requestProgress",
+  "a view begins with all": "watch.requestProgress",
+};
+
+if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() });
+
+for (const { version, program } of TESTED_ETCDS) {
+  test(`connect() to etcd ${version}`, async (context) => {
+    const { addresses } = await Servers.start(context, program, 1, { flags: () => [...QUICK_ETCD, "--unsafe-no-fsync"] });
+    // An etcd has no counters. etcd-link.interop.test.ts shows that they are refused.
+    for (const { name, run } of clientSuite.filter((each) => !counterSuite.includes(each))) {
+      await context.test(name, { timeout: 60_000 }, async (context) => {
+        const client = await connected(context, {
+          endpoints: addresses,
+          connectTimeoutMs: 10_000,
+          timeoutMs: 30_000,
+          thread: "inline",
+        });
+        await client.delete({ all: true });
+        await Promise.allSettled((await client.leases.list()).map((id) => client.leases.revoke(id)));
+        const feature = Object.entries(version === "3.4" ? LACKING_IN_3_4 : LACKING).find(([beginning]) =>
+          name.startsWith(beginning),
+        )?.[1];
+        if (feature === undefined) await run(client, "etcd");
+        else
+          await assert.rejects(run(client, "etcd"), {
+            code: "UNSUPPORTED",
+            details: { feature, server: "etcd" },
+            mayHaveApplied: false,
+          });
+      });
+    }
+  });
+}

@@ -1,0 +1,240 @@
+/**
+ * Checks that tokens and certificates name their users as in etcd 3.7. Each scene also runs with a
+ * real etcd. serve.auth-calls.integration.test.ts has the rights.
+ */
+import { generateKeyPairSync } from "node:crypto";
+import { writeFileSync } from "node:fs";
+import path from "node:path";
+import { describe, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { makeCertificate, makeKey } from "../cli/certificates/x509.ts";
+import { temporaryDirectory } from "../cli/test/processes.ts";
+import { until } from "../host/test/until.ts";
+import { grant, idOf, keys, READ, READ_WRITE } from "./test/auth/accounts.ts";
+import { BAD_TOKEN, DENIED, failed, inBand, invalid, NO_USER, OK } from "./test/auth/outcomes.ts";
+import { scene, type Scene, type StartScene } from "./test/auth/scene.ts";
+import { call, Ways, type ClientTls } from "./test/auth/ways.ts";
+import { bytes } from "./test/wire.ts";
+
+const READ_A = call("KV.Range", keys("a"));
+const PUT_A = call("KV.Put", { key: bytes("a") });
+const WATCH_A = call("Watch.Watch", { create_request: keys("a") });
+const OLD_REVISION = invalid("revision of auth store is old");
+const TTL_SECONDS = 3;
+
+/** Starts a server with root, and with the user u, who may read and write the key a. */
+async function startWithUser(start: StartScene, ...settings: Parameters<StartScene>): Promise<Scene> {
+  const s = await start(...settings);
+  await s.addUser("u", [READ_WRITE, "a"]);
+  await s.enable("u");
+  return s;
+}
+
+function fileWith(context: TestContext, content: string): string {
+  const file = path.join(temporaryDirectory(context), "file.pem");
+  writeFileSync(file, content);
+  return file;
+}
+
+function signedTokens(context: TestContext, ttlSeconds: number): readonly string[] {
+  const { publicKey, privateKey } = generateKeyPairSync("rsa", {
+    modulusLength: 2_048,
+    publicKeyEncoding: { type: "spki", format: "pem" },
+    privateKeyEncoding: { type: "pkcs1", format: "pem" },
+  });
+  const files = `pub-key=${fileWith(context, publicKey)},priv-key=${fileWith(context, privateKey)}`;
+  return ["--auth-token", `jwt,${files},sign-method=RS256,ttl=${ttlSeconds}s`];
+}
+
+/** Waits until a token has ended that is not used. `meanwhile` is called four times a second. */
+async function outlive(meanwhile: () => Promise<unknown>): Promise<void> {
+  // etcd looks for tokens that have ended once a second.
+  for (const endMs = Date.now() + TTL_SECONDS * 1_000 + 2_000; Date.now() < endMs; await sleep(250)) await meanwhile();
+}
+
+async function restart(s: Scene): Promise<void> {
+  await s.servers.stop(0, "SIGTERM");
+  await s.servers.start(0);
+  await until(async () => (await s.ask("nobody", call("Auth.AuthStatus"))).outcome === OK);
+}
+
+void describe("Logins work as in etcd", { concurrency: true }, () => {
+  scene("A token is taken from the same headers", async (start) => {
+    const s = await startWithUser(start);
+    await grpcHeaders(s, s.tokens.get("u")!);
+    await gatewayHeaders(s, s.tokens.get("u")!);
+  });
+
+  scene("A simple token ends with its password, its user, or auth itself", async (start) => {
+    const s = await startWithUser(start);
+    s.check("the form of a token", /^[A-Za-z]{16}\.\d+$/.test(s.tokens.get("u")!), true);
+    await s.expect("u", call("KV.Range", keys("b")), DENIED);
+    await s.must(grant("u", [READ, "b"]));
+    await s.expect("u", call("KV.Range", keys("b")), OK);
+    await restart(s);
+    const { outcome } = await s.ask("u", READ_A);
+    const allowed = s.differs("A simple token may outlive a restart", { etcd: [BAD_TOKEN], ours: [BAD_TOKEN, OK] });
+    s.check(`a token after a restart: ${outcome}`, allowed.includes(outcome), true);
+    await Promise.all([s.logIn("root"), s.logIn("u")]);
+    await endsOfTokens(s, BAD_TOKEN);
+    await s.must(call("Auth.AuthDisable"));
+    s.tokens.set("junk", "junk");
+    for (const user of ["junk", "root"]) await s.expect(user, READ_A, OK);
+    await s.must(call("Auth.AuthEnable"));
+    await s.expect("root", READ_A, BAD_TOKEN);
+  });
+
+  scene("A simple token lives while it is used, and a watch outlives it", async (start) => {
+    const s = await startWithUser(start, ["--auth-token-ttl", String(TTL_SECONDS)]);
+    const watch = await s.ask("u", WATCH_A);
+    await outlive(() => s.expect("root", READ_A, OK));
+    await s.expect("u", READ_A, BAD_TOKEN);
+    await s.put("a");
+    await until(() => watch.messages.length === 2);
+    s.check("the events of the watch", watch.messages[1]!.events.length, 1);
+  });
+
+  scene("A signed token ends at its time, even if it is used", async (start, context) => {
+    const s = await startWithUser(start, signedTokens(context, TTL_SECONDS));
+    await s.expect("u", READ_A, OK);
+    const watch = await s.ask("u", WATCH_A);
+    await outlive(() => s.ask("u", READ_A));
+    await s.expect("u", READ_A, BAD_TOKEN);
+    await s.logIn("root");
+    await s.put("a");
+    await until(() => watch.messages.length === 2);
+    s.check("the events of the watch", watch.messages[1]!.events.length, 1);
+  });
+
+  scene("A signed token survives a restart, and ends with its password or its user", async (start, context) => {
+    const s = await startWithUser(start, signedTokens(context, 600));
+    const [head, claims] = s.tokens
+      .get("u")!
+      .split(".", 2)
+      .map((part) => JSON.parse(Buffer.from(part, "base64url").toString()));
+    const { authRevision } = await s.must(call("Auth.AuthStatus"));
+    s.check("the token", [head.alg, claims.username, claims.revision, typeof claims.exp], ["RS256", "u", authRevision, "number"]);
+    await restart(s);
+    await s.expect("u", READ_A, OK);
+    await s.must(call("Auth.RoleAdd", { name: "other" }));
+    const afterChange = s.differs("A signed token survives changes", { etcd: OLD_REVISION, ours: OK });
+    const [serializable, txn] = [
+      call("KV.Range", { ...keys("a"), serializable: true }),
+      call("KV.Txn", { success: [{ request_put: PUT_A.request }] }),
+    ];
+    for (const asked of [READ_A, serializable, PUT_A, txn]) await s.expect("u", asked, afterChange);
+    await s.expect("u", WATCH_A, inBand(afterChange));
+    for (const asked of [
+      call("Lease.LeaseGrant", { TTL: 100 }),
+      call("Cluster.MemberList"),
+      call("Maintenance.Status"),
+      call("Auth.UserGet", { name: "u" }),
+    ])
+      await s.expect("u", asked, OK);
+    for (const asked of [call("Auth.UserList"), call("Auth.RoleAdd", { name: "one more" })]) await s.expect("root", asked, OK);
+    await endsOfTokens(s, s.differs("A signed token survives changes", { etcd: OLD_REVISION, ours: BAD_TOKEN }));
+  });
+
+  scene("The common name of a certificate is a user, unless there is a token", async (start, context) => {
+    const [key, lifeMs] = [makeKey(), 3_600_000];
+    const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs }, key);
+    const issue = (name: string, kind: "client" | "server" = "client"): ClientTls => {
+      const own = makeKey();
+      return { ca, key: own, cert: makeCertificate({ name, kind, hosts: ["127.0.0.1"], lifeMs }, own, { cert: ca, key }) };
+    };
+    const server = issue("server", "server");
+    const files = ["--cert-file", fileWith(context, server.cert), "--key-file", fileWith(context, server.key)];
+    const s = await startWithUser(
+      start,
+      [...files, "--trusted-ca-file", fileWith(context, ca), "--client-cert-auth"],
+      issue("root"),
+    );
+    const told = "A certificate whose name is no user";
+    for (const [name, read, list] of [
+      ["root", OK, OK],
+      ["u", OK, DENIED],
+      ["stranger", DENIED, s.differs(told, { etcd: failed("user name not found"), ours: DENIED })],
+      ["", DENIED, s.differs(told, { etcd: NO_USER, ours: DENIED })],
+    ] as const) {
+      const ways = new Ways(context, s.address, issue(name));
+      const answers = await Promise.all([ways.grpc(READ_A), ways.grpc(call("Auth.UserList"))]);
+      s.check(
+        `the common name "${name}"`,
+        answers.map(({ outcome }) => outcome),
+        [read, list],
+      );
+    }
+    // These calls come with root's certificate.
+    s.tokens.set("junk", "junk");
+    await s.expect("u", call("Auth.UserList"), DENIED);
+    await s.expect("junk", READ_A, BAD_TOKEN);
+    s.check("the gateway without a name", (await new Ways(context, s.address, issue("")).gateway(READ_A)).outcome, NO_USER);
+    const { httpStatus } = await s.ways.gateway(READ_A);
+    s.check("the gateway", httpStatus, s.differs("The gateway takes certificates", { etcd: 400, ours: 200 }));
+  });
+});
+
+async function endsOfTokens(s: Scene, ended: string): Promise<void> {
+  await s.must(call("Auth.UserChangePassword", { name: "u", password: "new" }));
+  await s.expect("u", READ_A, ended);
+  await s.logIn("u", "new");
+  await s.expect("u", READ_A, OK);
+  await s.must(call("Auth.UserDelete", { name: "u" }));
+  await s.expect("u", READ_A, ended);
+}
+
+async function grpcHeaders(s: Scene, token: string): Promise<void> {
+  for (const [expected, ...headers] of [
+    [OK, "token", token],
+    [OK, "authorization", token],
+    [OK, "token", `Bearer ${token}`],
+    [OK, "authorization", `Bearer ${token}`],
+    [BAD_TOKEN, "authorization", `bearer ${token}`],
+    [BAD_TOKEN, "authorization", `Basic ${token}`],
+    [
+      s.differs("A header of gRPC that ends with a space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }),
+      "token",
+      `${token} `,
+    ],
+    [BAD_TOKEN, "token", ""],
+    [OK, "token", token, "token", "junk"],
+    [BAD_TOKEN, "token", "junk", "token", token],
+    [OK, "authorization", "junk", "token", token],
+    [BAD_TOKEN, "authorization", token, "token", "junk"],
+  ])
+    s.check(`gRPC with ${JSON.stringify(headers)}`, (await s.ways.grpc(READ_A, headers)).outcome, expected);
+}
+
+async function gatewayHeaders(s: Scene, token: string): Promise<void> {
+  const [good, noUser, bad] = [`200 ${OK}`, `400 ${NO_USER}`, `401 ${BAD_TOKEN}`];
+  for (const [expected, ...headers] of [
+    [good, "Authorization", token],
+    [good, "Authorization", `Bearer ${token}`],
+    [good, "Grpc-Metadata-Token", token],
+    [good, "Grpc-Metadata-Authorization", token],
+    [good, "Grpc-Metadata-Authorization", `Bearer ${token}`],
+    [noUser, "Token", token],
+    [noUser],
+    [bad, "Authorization", ""],
+    [bad, "Authorization", "junk"],
+    [bad, "Authorization", "Basic dTpw"],
+    [bad, "Authorization", `bearer ${token}`],
+    [bad, "Authorization", token, "Grpc-Metadata-Token", "junk"],
+  ]) {
+    const { httpStatus, outcome } = await s.ways.gateway(READ_A, headers);
+    s.check(`the gateway with ${JSON.stringify(headers)}`, `${httpStatus} ${outcome}`, expected);
+  }
+  const denied = await s.ways.gateway(call("KV.Range", keys("z")), ["Authorization", token]);
+  s.check("a call without the right", [denied.httpStatus, denied.outcome], [403, DENIED]);
+  const watch = await s.ways.gateway(WATCH_A);
+  s.check("a watch without a token", [watch.httpStatus, watch.outcome], [200, inBand(NO_USER)]);
+  const renewal = await s.ways.gateway(call("Lease.LeaseKeepAlive", { ID: idOf(1) }));
+  const { code, message } = JSON.parse(renewal.text).error;
+  s.check("a renewal without a token", [renewal.httpStatus, code, message], [400, 3, "etcdserver: user name is empty"]);
+  for (const [given, expected] of [
+    [token, OK],
+    ["junk", inBand(BAD_TOKEN)],
+    [undefined, inBand(NO_USER)],
+  ] as const)
+    s.check(`a WebSocket with the token ${given}`, (await s.ways.webSocket(WATCH_A, given)).outcome, expected);
+}

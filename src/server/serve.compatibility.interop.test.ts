@@ -1,0 +1,75 @@
+/**
+ * Compares this server with a real etcd, row by row, and checks that the matrix in
+ * docs/compatibility.md says the same. If there is no etcd, it only checks that everything works
+ * that the matrix calls served. UPDATE_COMPATIBILITY=1 writes the matrix again.
+ */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import { test } from "node:test";
+import { isDeepStrictEqual } from "node:util";
+import { ROWS, type Row } from "./test/compatibility-rows.ts";
+import { methodRows } from "../api/schema/services.ts";
+import { startEtcd } from "./test/servers.ts";
+import { isInstalled, startServed, WireClient } from "./test/wire.ts";
+
+const DOCUMENT = new URL("../../docs/compatibility.md", import.meta.url);
+const BEGIN = "<!-- matrix: written by src/server/serve.compatibility.interop.test.ts -->\n";
+const END = "<!-- end of matrix -->";
+/** The matrix is written for this version. */
+const HAS_ETCD =
+  isInstalled("etcd") && spawnSync("etcd", ["--version"], { encoding: "utf8" }).stdout.includes("etcd Version: 3.4.");
+
+/** Returns what the matrix should say about a row. */
+async function verdict(row: Row, ours: WireClient, theirs: WireClient | undefined): Promise<string> {
+  const asked = theirs !== undefined && row.notAsked === undefined ? row.ask(theirs) : undefined;
+  const [actual, expected] = await Promise.all([row.ask(ours), asked]);
+  const refusal = typeof actual === "string" ? actual : Array.isArray(actual) ? String(actual.at(-1)) : "";
+  const told = row.differs === undefined || row.differs === "" ? "" : `: ${row.differs}`;
+  if (refusal.startsWith("12 ") && told === "") return "UNIMPLEMENTED";
+  if (asked === undefined) return row.notAsked === undefined && row.differs === undefined ? "the same" : `differs${told}`;
+  if (isDeepStrictEqual(actual, expected)) return "the same";
+  assert.ok(
+    row.differs !== undefined,
+    `${row.method}, ${row.option}: ${JSON.stringify(actual)}, and etcd ${JSON.stringify(expected)}`,
+  );
+  return `differs${told}`;
+}
+
+void test("The matrix of docs/compatibility.md agrees with a comparison with etcd", { timeout: 60_000 }, async (context) => {
+  const theirs = HAS_ETCD ? new WireClient(context, await startEtcd(context)) : undefined;
+  const { client: ours } = await startServed(context);
+  /** The lines of each RPC, in the order of the table of services. */
+  const found = new Map<string, string[]>(methodRows().map(([service, name]) => [`${service}.${name}`, []]));
+  const failures: string[] = [];
+  for (const row of ROWS) {
+    try {
+      // oxlint-disable-next-line no-await-in-loop -- each counts on those before
+      const said = await verdict(row, ours, theirs);
+      if (!row.option.startsWith("for ")) found.get(`${row.service}.${row.method}`)!.push(`${row.option} | ${said}`);
+    } catch (error) {
+      failures.push(String((error as Error).message));
+    }
+  }
+  assert.deepEqual(failures, []);
+  const unasked = [...found].filter(([name, rows]) => rows.length === 0 && /^etcdserverpb|^v3|^grpc\.health/.test(name));
+  assert.deepEqual(unasked, [], "every RPC of etcd must be asked");
+  const lines = [...found].flatMap(([name, rows]) =>
+    rows.map((one, i) => `| ${i === 0 ? name.replace(/^.*\.(?=.*\.)/, "") : ""} | ${one} |`),
+  );
+  const matrix = `${BEGIN}\n| RPC | request | compared with etcd 3.4.23 |\n| --- | --- | --- |\n${lines.join("\n")}\n\n${END}`;
+  const document = readFileSync(DOCUMENT, "utf8");
+  const written = document.slice(document.indexOf(BEGIN), document.indexOf(END) + END.length);
+  if (process.env["UPDATE_COMPATIBILITY"] === "1")
+    writeFileSync(
+      DOCUMENT,
+      document.replace(written, () => matrix),
+    );
+  else if (HAS_ETCD) assert.equal(written, matrix);
+  else assert.deepEqual(unimplemented(written), unimplemented(matrix));
+  if (!HAS_ETCD) context.diagnostic("there is no etcd 3.4 on this machine, so only the services were checked");
+});
+
+function unimplemented(matrix: string): string[] {
+  return matrix.split("\n").filter((line) => line.endsWith("| UNIMPLEMENTED |"));
+}

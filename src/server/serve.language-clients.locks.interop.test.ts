@@ -1,0 +1,57 @@
+/**
+ * Programs in Go, Java and Python compete with the embedded engine for one lock and one election.
+ * Each holder reads a key, waits, and writes it back with its own letter added. So two holders at a
+ * time would lose a letter. serve.language-clients.interop.test.ts explains the environment variables.
+ */
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+import { startServed } from "./test/wire.ts";
+
+const { ETCD_GO_CLIENT: go, ETCD_PYTHON: python, ETCD_JAVA_CLASS_PATH: classPath } = process.env;
+const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
+/** The programs have the same number. */
+const TURNS = 10;
+const RIVALS = [
+  ...(go === undefined ? [] : [{ letter: "g", program: go, args: [] }]),
+  ...(classPath === undefined ? [] : [{ letter: "j", program: "java", args: ["-cp", classPath, "JetcdClient"] }]),
+  ...(python === undefined ? [] : [{ letter: "p", program: python, args: [PYTHON_CLIENT] }]),
+];
+const options = { skip: RIVALS.length === 0 && "no client in Go, Java or Python is named", timeout: 120_000 };
+
+void test("Go, Java, Python and the engine exclude each other at a lock and an election", options, async (context) => {
+  const { engine, address } = await startServed(context);
+  const compete = async (name: string, acquire: () => Promise<AsyncDisposable>, first: AsyncDisposable): Promise<void> => {
+    // The contest begins when all are in the queue.
+    while ((await engine.count({ prefix: `${name}/` })) <= RIVALS.length) await sleep(10);
+    assert.equal((await engine.get(`${name}-turns`))!.text(), "");
+    await first[Symbol.asyncDispose]();
+    for (let turn = 0; turn < TURNS; turn++) {
+      await using _held = await acquire();
+      const turns = (await engine.get(`${name}-turns`))!.text();
+      await sleep(5);
+      await engine.put(`${name}-turns`, `${turns}n`);
+    }
+  };
+  const ways = { lock: () => engine.lock("lock"), election: () => engine.election("election").campaign({ value: "n" }) };
+  const contests: Promise<unknown>[] = [];
+  for (const [name, acquire] of Object.entries(ways)) {
+    await engine.put(`${name}-turns`, "");
+    contests.push(compete(name, acquire, await acquire()));
+  }
+  const { signal } = context;
+  await Promise.all([
+    ...contests,
+    ...RIVALS.map(({ program, args }) => promisify(execFile)(program, [...args, "compete", address], { signal })),
+  ]);
+  const expected = ["n", ...RIVALS.map(({ letter }) => letter)].toSorted().map((letter) => letter.repeat(TURNS));
+  for (const name of Object.keys(ways)) {
+    const turns = (await engine.get(`${name}-turns`))!.text();
+    context.diagnostic(`${name}: ${turns}`);
+    assert.equal(turns.split("").toSorted().join(""), expected.join(""));
+    assert.ok(turns.indexOf("n") >= RIVALS.length, "the engine has waited for all who were in the queue");
+  }
+});

@@ -1,0 +1,41 @@
+/** Tests the member list and leadership transfer with etcd's own clients. */
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { test } from "node:test";
+import { isInstalled } from "./test/wire.ts";
+import { Served } from "./test/served-members.ts";
+
+const GO_PROGRAM = process.env["ETCD_GO_CLIENT"];
+
+function run(program: string, args: readonly string[]): Promise<{ readonly code: number | null; readonly out: string }> {
+  const child = spawn(program, args, { stdio: ["ignore", "pipe", "pipe"] });
+  let out = "";
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (chunk: Buffer) => (out += chunk.toString()));
+  return new Promise((resolve, reject) => child.once("error", reject).once("close", (code) => resolve({ code, out })));
+}
+
+void test(
+  "etcdctl moves the leadership",
+  { skip: !isInstalled("etcdctl") && "there is no etcdctl on this machine", timeout: 60_000 },
+  async (context) => {
+    const served = await Served.start(context);
+    await Promise.all([...served.engines.values()].map((engine) => served.known(engine)));
+    for (const engine of served.engines.values()) await engine.waitReady();
+    const all = [...served.servers.values()].map(({ addresses }) => addresses[0]).join(",");
+    const goal = [...served.engines.values()].find((engine) => !engine.isLeader())!;
+    const { code, out } = await run("etcdctl", ["--endpoints", all, "move-leader", goal.memberId]);
+    assert.equal(code, 0, out);
+    assert.match(out, new RegExp(`Leadership transferred from [0-9a-f]+ to ${goal.memberId.replace(/^0+/, "")}`));
+  },
+);
+
+void test(
+  "Go's client learns all endpoints from any single one",
+  { skip: GO_PROGRAM === undefined && "ETCD_GO_CLIENT names no program", timeout: 60_000 },
+  async (context) => {
+    const served = await Served.start(context);
+    await Promise.all([...served.engines.values()].map((engine) => served.known(engine)));
+    for (const { addresses } of served.servers.values())
+      assert.deepEqual(await run(GO_PROGRAM!, ["sync", addresses[0]!]), { code: 0, out: "ok\n" });
+  },
+);

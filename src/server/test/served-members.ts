@@ -1,0 +1,81 @@
+/** A cluster in this process, for tests of what members report about each other. */
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { freeAddresses } from "../../host/node-free-ports.ts";
+import { Engine } from "../../index.ts";
+import { serve, type Server } from "../serve.ts";
+import { WireClient, type Ending } from "./wire.ts";
+
+export const NAMES: readonly string[] = ["n1", "n2", "n3"];
+
+/** Three members, each with a front end. All end with the test. */
+export class Served {
+  readonly engines: Map<string, Engine> = new Map();
+  readonly servers: Map<string, Server> = new Map();
+  readonly #directory: string;
+  readonly #bootstrap: Readonly<Record<string, string>>;
+
+  private constructor(directory: string, bootstrap: Readonly<Record<string, string>>) {
+    this.#directory = directory;
+    this.#bootstrap = bootstrap;
+  }
+
+  static async start(context: Ending): Promise<Served> {
+    const directory = await mkdtemp(path.join(tmpdir(), "d-engine-members-"));
+    const served = new Served(directory, await freeAddresses(NAMES));
+    context.after(async () => {
+      await Promise.all(NAMES.map((name) => served.stop(name)));
+      await rm(directory, { recursive: true, force: true });
+    });
+    await Promise.all(NAMES.map((name) => served.open(name)));
+    await Promise.all([...served.engines.values()].map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
+    return served;
+  }
+
+  async open(name: string): Promise<void> {
+    const bootstrap = this.#bootstrap;
+    const dataDir = path.join(this.#directory, name);
+    const peer = { listen: bootstrap[name]! };
+    const engine = await Engine.open({
+      dataDir,
+      name,
+      bootstrap,
+      peer,
+      electionTimeoutMs: 400,
+      heartbeatMs: 40,
+      timeoutMs: 20_000,
+    });
+    this.engines.set(name, engine);
+    this.servers.set(name, await serve(engine, { listen: "127.0.0.1:0" }));
+  }
+
+  async stop(name: string): Promise<void> {
+    await this.servers.get(name)?.close({ timeoutMs: 0 });
+    await this.engines.get(name)?.close();
+    this.servers.delete(name);
+    this.engines.delete(name);
+  }
+
+  urls(): Readonly<Record<string, readonly string[]>> {
+    return Object.fromEntries(
+      [...this.servers].map(([name, { addresses }]) => [name, addresses.map((address) => `http://${address}`)]).toSorted(),
+    );
+  }
+
+  /** Waits until this engine knows the addresses of all members. */
+  async known(engine: Engine, urls: Readonly<Record<string, readonly string[]>> = this.urls()): Promise<void> {
+    for await (const { members } of engine.watchMembers()) {
+      const told = Object.fromEntries(members.map(({ name, clientAddresses }) => [name, clientAddresses]).toSorted());
+      if (JSON.stringify(told) === JSON.stringify(urls)) return;
+    }
+  }
+
+  client(context: Ending, name: string): WireClient {
+    return new WireClient(context, this.servers.get(name)!.addresses[0]!);
+  }
+
+  leader(): Engine {
+    return [...this.engines.values()].find((engine) => engine.isLeader())!;
+  }
+}

@@ -1,0 +1,17 @@
+/** Runs each fault profile against the unchanged code, so that a mutant is not detected by accident. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { PROFILES } from "./profiles.ts";
+import { simulate } from "./simulation.ts";
+
+const PROFILE_SEEDS = 2;
+
+for (const [name, profile] of Object.entries(PROFILES)) {
+  test(`the profile ${name}, which planted bugs use, finds nothing in the unchanged code`, async () => {
+    for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
+      // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+      const result = await simulate({ seed, profile });
+      assert.ok(result.operations.answered > 50, `only ${result.operations.answered} answers`);
+    }
+  });
+}

@@ -1,0 +1,10 @@
+/** Replays the seeds that have found bugs. */
+import { test } from "node:test";
+import { REGRESSIONS } from "./regressions.ts";
+import { simulate } from "./simulation.ts";
+
+for (const { seed, profile, found } of REGRESSIONS) {
+  test(`seed ${seed} once found that ${found}`, async () => {
+    await simulate(profile === undefined ? { seed } : { seed, profile });
+  });
+}

@@ -1,0 +1,19 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { simulate } from "./simulation.ts";
+
+/** `npm run sim -- --seeds N` runs more. */
+const SEEDS = 12;
+
+for (let seed = 1; seed <= SEEDS; seed++) {
+  test(`seed ${seed} keeps every invariant, recovers, and has linearizable histories`, async () => {
+    await simulate({ seed });
+  });
+}
+
+test("a seed runs the same twice", async () => {
+  const first = await simulate({ seed: 3 });
+  const second = await simulate({ seed: 3 });
+  assert.equal(first.traceHash, second.traceHash);
+  assert.deepEqual(first, second);
+});
