@@ -1,0 +1,59 @@
+name: CI
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  ci:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # The upgrade test builds an earlier commit.
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+          cache: npm
+      - run: .ci/run
+
+  nightly:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        script: ["test:simulation", "test:interop", "test:nodes"]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+          cache: npm
+      - if: matrix.script == 'test:interop'
+        uses: actions/setup-go@v6
+        with:
+          go-version-file: src/server/test/peers/etcd/go.mod
+          cache: false
+      - if: matrix.script == 'test:interop'
+        uses: actions/cache@v4
+        with:
+          path: |
+            .peers/*
+            !.peers/.*
+          key: peers-${{ hashFiles('scripts/install-peers.sh', 'src/**/test/peers/**') }}
+          restore-keys: peers-
+      - run: npm run ${{ matrix.script }}
