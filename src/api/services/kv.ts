@@ -23,7 +23,7 @@ import { prefixRange, unpack } from "../range-pages.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 import { packingStatus, type ServiceContext } from "../service-context.ts";
 import { checkPutRequest, checkRangeRequest, isPoint, isSortedLate, readRangeRequest, sortLate } from "./kv-requests.ts";
-import { longDeletion, longResponse, rangeStream } from "./long-range.ts";
+import { headerRevision, longDeletion, longResponse, rangeStream } from "./long-range.ts";
 import { txn } from "./txn.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
@@ -106,10 +106,7 @@ async function rangeAnswer(context: ServiceContext, request: RangeMessage): Prom
     const consistency = request.serializable ? "eventual" : "linearizable";
     const pages = await context.backend.range(readRangeRequest(request), consistency, ANSWER_HELD_BYTES);
     if (!pages.isWhole) return await longResponse(context, request, pages);
-    const answered = pages.first;
-    // The header has the newest revision, even if the range was read at an earlier one.
-    const isPast = request.revision > 0;
-    const found = isPast ? { ...answered, revision: Math.max(answered.revision, context.backend.revision()) } : answered;
+    const found = { ...pages.first, revision: headerRevision(context, request, pages.first) };
     if (!isSortedLate(request)) return encodeRangeResponse(context.heads, found);
     const { kvs, more } = sortLate(request, unpack(found));
     return { header: context.header(found.revision), kvs, more: more || found.more, count: found.count };

@@ -48,8 +48,9 @@ interface PageEncoding {
  * was sent or has failed.
  */
 export function longResponse(context: ServiceContext, request: RangeMessage, found: RangePages): Promise<LongMessage> {
+  const end = { kvs: NO_KVS, returned: 0, count: found.first.count, revision: headerRevision(context, request, found.first) };
   const encoding: PageEncoding = {
-    head: (more) => encodeRangeResponse(context.heads, endOf(context, found.first, more)),
+    head: (more) => encodeRangeResponse(context.heads, { ...end, more }),
     fieldsBytes: ({ kvs, returned }) => packedBytes(kvs, returned),
     fields: ({ kvs, returned }) => encodeKvs(KVS_TAG, kvs, returned),
   };
@@ -146,11 +147,12 @@ function piecesOf(
 }
 
 /**
- * Returns the other fields of a response. The header has the newest revision, even if the range was
- * read at an earlier one.
+ * Returns the revision for the header of a range response. That is the revision of its contents,
+ * because clients list and then watch from the next one. Only a read of an explicit revision gets
+ * the current one, as in etcd.
  */
-function endOf(context: ServiceContext, { count, revision }: PackedRange, more: boolean): PackedRange {
-  return { kvs: NO_KVS, returned: 0, count, more, revision: Math.max(revision, context.backend.revision()) };
+export function headerRevision(context: ServiceContext, request: RangeMessage, { revision }: PackedRange): number {
+  return request.revision > 0 ? Math.max(revision, context.backend.revision()) : revision;
 }
 
 /**
@@ -186,11 +188,9 @@ export async function rangeStream(
     const consistency = request.serializable ? "eventual" : "linearizable";
     found = await context.backend.range(readRangeRequest(request), consistency, SMALL_PAGE_BYTES);
     const pages = isSortedLate(request) ? await sortedPages(request, found) : found;
-    const { first } = found;
+    const end = { count: found.first.count, revision: headerRevision(context, request, found.first) };
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>
-      isLast
-        ? lastPartOf(context.heads, { ...page, ...endOf(context, first, page.more), kvs: page.kvs, returned: page.returned })
-        : partOf(page);
+      isLast ? lastPartOf(context.heads, { ...page, ...end }) : partOf(page);
     for await (const part of pages.read(encode)) if (!call.send(part)) await call.writable();
   } catch (error) {
     throw wireError(error);
