@@ -3,6 +3,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { bytes, startServed } from "./test/wire.ts";
 
+/** The id -1, which addresses every watch of the stream. */
+const NO_WATCH = "ffffffffffffffff";
+
 void test("An idle watch with progress_notify is sent its progress after the interval, and other watches are not", async (context) => {
   const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 });
   const call = client.stream("etcdserverpb.Watch", "Watch");
@@ -20,5 +23,58 @@ void test("An idle watch with progress_notify is sent its progress after the int
     const told = await next();
     assert.deepEqual([told.watch_id, told.events], [1, 0]);
     if (told.revision === revision) break;
+  }
+});
+
+void test("A watch that resumes on a lagging member gets no progress below its start revision", async (context) => {
+  const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 });
+  const START = 5;
+  const call = client.stream("etcdserverpb.Watch", "Watch");
+  // The progress request is still in flight when the resumed watch joins the stream.
+  call.send({ create_request: { key: bytes("a"), watch_id: "1", progress_notify: true } });
+  call.send({ progress_request: {} });
+  call.send({ create_request: { key: bytes("b"), watch_id: "2", progress_notify: true, start_revision: START } });
+  let hasResumed = false;
+  let intervals = 0;
+  for await (const { watch_id, header, created } of call) {
+    hasResumed ||= Number(watch_id) === 2;
+    if (created || !hasResumed) continue;
+    if (Number(watch_id) !== 1) {
+      assert.ok(header!.revision >= START, `progress at revision ${header!.revision}`);
+      break;
+    }
+    if (++intervals > 5) await engine.put("elsewhere", "");
+  }
+});
+
+void test("Requested progress is neither below nor above the events of any watch of the stream", async (context) => {
+  const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 }, { timeoutMs: 60_000 });
+  const keys = ["a", "b", "c", "idle"];
+  const call = client.stream("etcdserverpb.Watch", "Watch");
+  for (const key of keys) call.send({ create_request: { key: bytes(key), progress_notify: true, start_revision: 1 } });
+  call.send({ progress_request: {} });
+  let isOver = false;
+  const writers = keys.slice(0, -1).map(async (key) => {
+    while (!isOver) await Promise.all(Array.from({ length: 5 }, () => engine.put(key, "")));
+  });
+  const seen = new Set<number>();
+  let [highest, proven, responses] = [1, 1, 0];
+  try {
+    for await (const { watch_id, header, events, created } of call) {
+      for (const { kv } of events) seen.add(kv!.mod_revision);
+      if (created) continue;
+      const revision = events.at(-1)?.kv!.mod_revision ?? header!.revision;
+      const isRequested = watch_id === NO_WATCH;
+      assert.ok(!isRequested || revision >= highest, `progress at ${revision} after revision ${highest}`);
+      highest = Math.max(highest, revision);
+      if (!isRequested) continue;
+      // Every revision has an event for one of the watches.
+      while (proven < revision) assert.ok(seen.has(++proven), `progress at ${revision} without the event at ${proven}`);
+      if (++responses === 200) break;
+      call.send({ progress_request: {} });
+    }
+  } finally {
+    isOver = true;
+    await Promise.all(writers);
   }
 });

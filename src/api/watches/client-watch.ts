@@ -38,6 +38,11 @@ export class StreamWatch implements WatchReader {
   #long: LongRevision | undefined;
   /** It is true while the watch is in the stream's list of watches to wake. */
   isWaiting = false;
+  /**
+   * The highest revision that the client associates with this watch. Clients resume from the last
+   * progress notification, so a lower one would make them receive events twice.
+   */
+  covered: number;
   #isAnswered = false;
   #isOpen = true;
 
@@ -46,6 +51,7 @@ export class StreamWatch implements WatchReader {
     const { start_revision: startRevision, progress_notify: wantsProgress } = request;
     this.id = id;
     this.startRevision = startRevision;
+    this.covered = startRevision;
     this.wantsProgress = wantsProgress;
     this.takesParts = request.fragment;
     this.#stream = stream;
@@ -103,6 +109,7 @@ export class StreamWatch implements WatchReader {
   }
 
   onRegistered(revision: number): void {
+    if (this.startRevision === 0) this.covered = revision;
     // For a watch that begins in the past or the future, the answer has the present revision, and
     // not the first one of the watch.
     this.#stream.onCreated(this, this.startRevision === 0 ? revision : this.#stream.context.backend.revision());
@@ -112,14 +119,29 @@ export class StreamWatch implements WatchReader {
     // A watch that wants neither puts nor deletions still has its progress.
     if (this.#isDeaf) return at + 1;
     if (this.#long !== undefined) return this.#count(this.#long, feed.entry(at).watched, at);
+    const { barrier } = this.#stream;
+    if (feed.entry(at).revision > barrier) {
+      this.#stream.onBarrierReached(this);
+      return at;
+    }
     const batch = batchAt(feed, at, end);
     if (batch === undefined) return this.#takeParts(feed, at);
+    if (batch.revision > barrier) return this.#takeThrough(barrier, feed, at);
     const { next } = batch;
     const behind = feed.isLive || next === feed.head ? undefined : feed.entry(next);
     // The response has all events up to this revision, so its header may have that revision.
-    if (behind?.watched.what === "progress" && behind.revision > batch.revision)
+    if (behind?.watched.what === "progress" && behind.revision > batch.revision && behind.revision <= barrier)
       this.#send({ ...batch, revision: behind.revision, head: undefined });
     else this.#send(batch);
+    return next;
+  }
+
+  /** Takes the events up to this revision. The feed must have a later one. */
+  #takeThrough(revision: number, feed: WatchFeed, at: number): number {
+    const parts: PackedEvents[] = [];
+    let next = at;
+    for (; feed.entry(next).revision <= revision; next++) parts.push(feed.entry(next).watched);
+    this.#send(batchOf(parts, { next, isFull: true }));
     return next;
   }
 
@@ -150,6 +172,7 @@ export class StreamWatch implements WatchReader {
     }
     const { backend, longRevisions } = this.#stream.context;
     if (!longRevisions.enter(this)) return at;
+    this.covered = feed.entry(at).revision;
     this.#long = new LongRevision(backend, { ...feed.order, fromRevision: feed.entry(at).revision });
     return this.#count(this.#long, parts[0]!, at);
   }
@@ -182,6 +205,7 @@ export class StreamWatch implements WatchReader {
   }
 
   #send(batch: EventBatch): void {
+    this.covered = batch.revision;
     const head = headOf(batch, this.#stream.context.heads);
     const idAndMore = this.#idAndMore;
     if (idAndMore === undefined || (batch.encoded.length <= FRAGMENT_BYTES_MAX && !batch.more)) {

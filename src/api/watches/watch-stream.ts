@@ -69,11 +69,10 @@ export class WatchStream {
   /** How many entries of the list were already answered. */
   #answered = 0;
   #nextId = 0;
-  /**
-   * A request for progress: the watches that have not answered yet, and the lowest revision of the
-   * others.
-   */
+  /** The progress request in flight: the watches that have not reported yet, and the lowest revision of the others. */
   #progress: { readonly waiting: Set<StreamWatch>; revision: number } | undefined;
+  /** Events above this revision are held back until the progress request is answered. */
+  barrier: number = Number.POSITIVE_INFINITY;
   /** The watches that have something to send. It is set only while the client takes nothing. */
   #waiting: StreamWatch[] | undefined;
   /** The responses that wait until a long response was sent. */
@@ -241,31 +240,69 @@ export class WatchStream {
   }
 
   #requestProgress(): void {
+    if (this.#progress === undefined) this.#collectProgress(Number.POSITIVE_INFINITY);
+  }
+
+  #collectProgress(barrier: number): void {
     const revision = this.context.backend.revision();
-    // Nothing is sent if a request is already being answered, if there are no watches, or if a
-    // watch begins in the future.
-    if (this.#progress !== undefined || this.#watches.size === 0) return;
-    for (const watch of this.#watches.values()) if (watch.startRevision > revision) return;
-    this.#progress = { waiting: new Set(this.#watches.values()), revision: Number.POSITIVE_INFINITY };
-    for (const watch of this.#progress.waiting) watch.requestProgress();
+    const watches = [...this.#watches.values()];
+    // As in etcd, there is no response without watches, or while one starts in the future.
+    if (watches.length === 0 || watches.some((watch) => watch.startRevision > revision)) return this.#endProgress();
+    this.#progress = { waiting: new Set(watches), revision: barrier };
+    const isRaised = barrier > this.barrier;
+    this.barrier = barrier;
+    for (const watch of watches) watch.requestProgress();
+    if (isRaised) for (const watch of watches) watch.wake();
+  }
+
+  #endProgress(): void {
+    this.#progress = undefined;
+    if (this.barrier === Number.POSITIVE_INFINITY) return;
+    this.barrier = Number.POSITIVE_INFINITY;
+    for (const watch of [...this.#watches.values()]) watch.wake();
   }
 
   /**
    * Records that a watch has sent all events up to this revision. Returns whether the client has
    * asked for that.
+   *
+   * The response has one revision for the whole stream, and the watches report one after another:
+   *
+   *   1. Watch A reports revision 10, and then sends an event at 11.
+   *   2. Watch B reports revision 10.
+   *
+   * Now 10 would move A backwards, and 11 is not proven for B. So a second round brings every watch
+   * to exactly 11. The barrier keeps them from overtaking it, however many writes arrive.
    */
   #onProgressOf(watch: StreamWatch, revision: number): boolean {
     const progress = this.#progress;
     if (progress === undefined || !progress.waiting.delete(watch)) return false;
     progress.revision = Math.min(progress.revision, revision);
     if (progress.waiting.size > 0) return true;
-    this.#progress = undefined;
-    if (Number.isFinite(progress.revision)) this.send({ header: this.context.header(progress.revision), watch_id: NO_WATCH });
+    let covered = 0;
+    for (const each of this.#watches.values()) covered = Math.max(covered, each.covered);
+    if (progress.revision < covered) {
+      this.#collectProgress(covered);
+      return true;
+    }
+    if (Number.isFinite(progress.revision) && this.#watches.size > 0) {
+      for (const each of this.#watches.values()) each.covered = progress.revision;
+      this.send({ header: this.context.header(progress.revision), watch_id: NO_WATCH });
+    }
+    this.#endProgress();
     return true;
+  }
+
+  /** Records that the watch's next event is above the barrier. */
+  onBarrierReached(watch: StreamWatch): void {
+    this.#onProgressOf(watch, this.barrier);
   }
 
   onProgress(watch: StreamWatch, revision: number): void {
     if (this.#onProgressOf(watch, revision) || !watch.wantsProgress) return;
+    // This member may be behind the one on which the client began the watch.
+    if (revision < watch.covered || revision > this.barrier) return;
+    watch.covered = revision;
     this.send({ header: this.context.header(revision), watch_id: watch.id });
   }
 
