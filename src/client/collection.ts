@@ -73,7 +73,11 @@ export interface Collection<In, Out = In> {
   put(id: string, value: In, options?: PutOptions): Promise<PutResult>;
   /** Writes the document only if its id is free, and tells whether it did. */
   create(id: string, value: In, options?: Omit<PutOptions, "ignoreLease" | "prevKv">): Promise<boolean>;
-  /** Works as Client.update does. Resolves with the document as it is afterwards. */
+  /**
+   * Works as Client.update does. Resolves with the document as it is afterwards. Stored fields that the
+   * schema strips are preserved. Rejects with INVALID_VALUE where that is ambiguous, such as for a
+   * changed array element.
+   */
   update(
     id: string,
     change: (current: Out | undefined) => In | undefined | Promise<In | undefined>,

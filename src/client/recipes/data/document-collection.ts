@@ -69,7 +69,8 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
       before = kv;
       const wanted = await change(kv && (await this.#documents.item(kv)).value);
       if (wanted === undefined) return undefined;
-      const encoded = await this.#documents.encode(key, wanted);
+      const documents = this.#documents;
+      const encoded = await (kv === undefined ? documents.encode(key, wanted) : documents.encodeUpdate(key, wanted, kv.value));
       value = encoded.value;
       return encoded.bytes;
     };

@@ -1,5 +1,5 @@
 /** Turns the documents of a collection into values and back, and checks them both ways. */
-import { isDeepStrictEqual, types } from "node:util";
+import { types } from "node:util";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
 import type { CollectionOptions, DocumentSchema, Item, ItemEvent } from "../../collection.ts";
@@ -7,6 +7,8 @@ import { textOf } from "../../decoded-kv.ts";
 import type { KeyValue } from "../../kv.ts";
 import type { WatchBatch } from "../../watch.ts";
 import type { KeyPrefix } from "./key-prefix.ts";
+import { isPlain, isSameDocument } from "./plain-document.ts";
+import { AmbiguousUpdate, withUnknownFields, type Parse } from "./unknown-fields.ts";
 
 type Codec = NonNullable<CollectionOptions["codec"]>;
 type Verdict<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
@@ -49,6 +51,25 @@ export class Documents<In, Out> {
     if (!("issues" in stored)) return stored;
     const issues = stored.issues.map((issue) => ({ ...issue, message: `it cannot be stored and read back: ${issue.message}` }));
     throw invalidValue(key, issues);
+  }
+
+  /** Like encode(), but keeps the fields of the stored document that the schema strips. */
+  async encodeUpdate(key: string, input: In, before: Uint8Array): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
+    const encoded = await this.encode(key, input);
+    const parse: Parse = async (document) => {
+      // Some schemas modify their input.
+      const verdict = await this.#judge(() => copyDocument(document));
+      return "issues" in verdict ? undefined : verdict;
+    };
+    try {
+      const merged = await withUnknownFields(this.#codec.decode(before), this.#codec.decode(encoded.bytes), parse);
+      if (merged === undefined) return encoded;
+      const stored = await this.#readBack(merged);
+      if (!("issues" in stored) && isSameDocument(stored.value, encoded.value)) return stored;
+      throw new AmbiguousUpdate([], "they would change the meaning of the updated document");
+    } catch (error) {
+      throw invalidValue(key, [error instanceof AmbiguousUpdate ? error.issue : { message: messageOf(error) }]);
+    }
   }
 
   /** Never rejects. */
@@ -118,20 +139,6 @@ export class Documents<In, Out> {
       return { issues: [{ message: messageOf(error) }] };
     }
   }
-}
-
-/** A property that is undefined counts as missing, because JSON leaves it out. */
-function isSameDocument(one: unknown, other: unknown): boolean {
-  if (isDeepStrictEqual(one, other)) return true;
-  if (!isPlain(one) || !isPlain(other) || Array.isArray(one) !== Array.isArray(other)) return false;
-  return Object.keys({ ...one, ...other }).every((name) => isSameDocument(one[name], other[name]));
-}
-
-/** Tells whether the value is an array, or an object of no class. */
-function isPlain(value: unknown): value is Record<string, unknown> {
-  if (typeof value !== "object" || value === null) return false;
-  const prototype: unknown = Object.getPrototypeOf(value);
-  return Array.isArray(value) || prototype === null || Object.getPrototypeOf(prototype) === null;
 }
 
 /**
