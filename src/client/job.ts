@@ -42,10 +42,12 @@ export interface Singleton extends AsyncDisposable {
 /** A tick that the schedule will not start. */
 export interface SkippedTick {
   readonly scheduledAt: Date;
+  /** After 3,000 skipped ticks in a row, one last report covers every tick from `scheduledAt` through this one. */
+  readonly through?: Date;
   /**
    * "missed" says that no replica could start it in time, and "overlap" that an earlier run went
-   * on. "unconfirmed" says that a replica failed right after its claim. That replica may have
-   * started or reported the tick.
+   * on. "unconfirmed" says that a replica failed right after its claim, or that the cluster was
+   * restored from an earlier backup. The tick may have been started or reported then.
    */
   readonly reason: "missed" | "overlap" | "unconfirmed";
 }
@@ -60,9 +62,11 @@ export interface ScheduleOptions extends JobOptions {
   readonly timeZone?: string | undefined;
   /**
    * Decides which ticks run after an outage: the "latest" one, which is the default, or "all" in
-   * their order. With "skip" no tick runs that is more than a second late.
+   * their order. "skip" is "latest" with a `misfireGraceMs` of one second.
    */
   readonly missed?: "latest" | "skip" | "all" | undefined;
+  /** A tick that cannot start within this time is skipped as "missed". Default: no limit, or 1,000 with `missed: "skip"`. */
+  readonly misfireGraceMs?: number | undefined;
   /** Decides about a tick that comes during a run. The default is "skip". "allow" permits 100 runs at once. */
   readonly overlap?: "skip" | "allow" | undefined;
   /** Is called for each tick that does not run, on the replica that has the schedule then. */

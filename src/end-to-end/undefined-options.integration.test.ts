@@ -201,7 +201,14 @@ test("locks, jobs and presence ignore undefined options", async () => {
   const job = { ...holding, onError: undefined };
   const singleton: Undefined<SingletonOptions> = { ...job, onReturn: undefined, restartDelayMs: undefined };
   const when = { cron: undefined, everyMs: undefined, timeZone: undefined };
-  const schedule: Undefined<ScheduleOptions> = { ...job, ...when, missed: undefined, overlap: undefined, onSkipped: undefined };
+  const schedule: Undefined<ScheduleOptions> = {
+    ...job,
+    ...when,
+    missed: undefined,
+    misfireGraceMs: undefined,
+    overlap: undefined,
+    onSkipped: undefined,
+  };
   await engine.withLock("lock", lock, (held) => held.release(call));
   await engine.withLock("lock", undefined, () => {});
   await engine.election("election").campaign(campaign);

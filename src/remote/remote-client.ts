@@ -142,7 +142,13 @@ class RemotePort implements NodePort, RouterListener {
       close,
       [Symbol.asyncDispose]: close,
     };
-    const scope = addRecipes(client, { clock, random, timeoutMs: this.#settings.timeoutMs, closeTimeoutMs: CLOSE_TIMEOUT_MS });
+    const scope = addRecipes(client, {
+      clock,
+      random,
+      timeoutMs: this.#settings.timeoutMs,
+      closeTimeoutMs: CLOSE_TIMEOUT_MS,
+      clusterId: () => this.#router.clusterId,
+    });
     return client as Client;
   }
 

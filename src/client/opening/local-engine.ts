@@ -136,7 +136,13 @@ export class LocalEngine extends NodeClient implements Engine {
     this.auth = new AuthCalls(context);
     const thread = Math.floor((opened.firstCall ?? 0) / ATTACHMENT_IDS);
     this.#gate = new Gate(context, settings.meterMemory && new LimitMeters(settings.meterMemory, thread));
-    this.#scope = addRecipes(this, { clock, random, timeoutMs: settings.timeoutMs, closeTimeoutMs: settings.closeTimeoutMs });
+    this.#scope = addRecipes(this, {
+      clock,
+      random,
+      timeoutMs: settings.timeoutMs,
+      closeTimeoutMs: settings.closeTimeoutMs,
+      clusterId: () => this.clusterId,
+    });
     this.#end = new EngineEnd({
       port,
       context,

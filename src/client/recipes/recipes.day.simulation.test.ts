@@ -37,14 +37,14 @@ const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPr
     name: "a tick is claimed twice",
     breaks: "tick twice",
     file: "client/recipes/jobs/tick-record.ts",
-    find: "return { claimed, confirmed };",
+    find: "return record;",
     replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
   },
   {
     name: "a missed tick is not reported",
     breaks: "tick untold",
     file: "client/recipes/jobs/schedule-turn.ts",
-    find: 'for (const tick of ticks) this.#skip(tick, "missed");',
+    find: 'this.#skipAll({ after: claimed, until: last - 1 }, "missed");',
     replace: "",
   },
   {

@@ -15,6 +15,8 @@ export interface RecipeHost {
   readonly timeoutMs: number;
   /** How long the client's close() may take. The recipes get half of it. */
   readonly closeTimeoutMs: number;
+  /** Returns the id of the cluster, or "" while it is unknown. A restore changes it. */
+  clusterId(): string;
 }
 
 /** Something that ends with the client that made it. */

@@ -76,6 +76,11 @@ export class LinkChoice {
     this.#review();
   }
 
+  /** The cluster of the last link, or "" before the first. */
+  get clusterId(): string {
+    return this.#clusterId ?? "";
+  }
+
   /** The newest revision that this client has heard of. */
   get revision(): number {
     return Math.max(this.#revision, this.link?.revision ?? 0);

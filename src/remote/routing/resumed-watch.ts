@@ -41,6 +41,25 @@ export class ResumedWatch {
     if (!this.#isInitial) this.#next ??= seenRevision + 1;
   }
 
+  /** True from detach() until the next open(). */
+  get isDetached(): boolean {
+    return this.#link === undefined;
+  }
+
+  detach(): void {
+    this.#link = undefined;
+  }
+
+  /**
+   * Returns whether this is a failure of the member rather than of the watch, for example because
+   * the member has not caught up. A new watch that exceeds a limit is the caller's to handle.
+   */
+  survives(message: FromNode): boolean {
+    if (message.kind !== "failed") return false;
+    const { code } = message.error;
+    return code === "UNAVAILABLE" || code === "TIMEOUT" || code === "CLOSED" || (code === "OVERLOADED" && this.#isRegistered);
+  }
+
   credit(bytes: number): void {
     this.#creditBytes += bytes;
     this.#link?.send({ kind: "watchCredit", watches: [this.#order.call], bytes: [bytes] });

@@ -27,6 +27,8 @@ const WRITE_BYTES_MAX: number = 256 << 20;
 const SENT_MAX = STREAM_CALLS_MAX / 2;
 /** No further write leaves while so many bytes of writes are under way. */
 const SENT_BYTES_MAX: number = 8 << 20;
+/** The pause before a watch that a member could not serve is opened again. */
+const WATCH_RETRY_MS = 500;
 /** The ids of the router's own writes begin here, far above those of its callers. */
 const OWN_CALLS: number = 2 ** 52;
 
@@ -57,6 +59,7 @@ export class Router implements LinkUser {
   #sentBytes = 0;
   #sentChanges = 0;
   #timer: Timer | undefined;
+  #reopenTimer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
   #nextOwnCall = OWN_CALLS;
   #isOpeningSession = false;
@@ -71,6 +74,10 @@ export class Router implements LinkUser {
     this.#listener = listener;
     this.#session = new ClientSession(options.clock);
     this.#choice = new LinkChoice(options, this);
+  }
+
+  get clusterId(): string {
+    return this.#choice.clusterId;
   }
 
   /** The newest revision that this client has heard of. */
@@ -128,6 +135,7 @@ export class Router implements LinkUser {
     this.#choice.close();
     this.#isTokenRefused = false;
     this.#timer?.cancel();
+    this.#reopenTimer?.cancel();
     for (const routed of this.#sent) routed.isInDoubt = true;
     for (const routed of this.#calls.values()) this.#fail(routed, new EngineError("CLOSED", "the client is closed", {}));
   }
@@ -262,10 +270,24 @@ export class Router implements LinkUser {
     else if ("call" in answer) {
       const routed = this.#calls.get(answer.call);
       if (routed !== undefined) this.#onCallAnswered(routed, answer);
-      const passed = this.#watches.get(answer.call)?.pass(answer);
-      if (passed !== undefined) this.#listener.onAnswer(passed);
+      const watch = this.#watches.get(answer.call);
+      if (watch?.survives(answer) === true) this.#reopenSoon(watch);
+      else {
+        const passed = watch?.pass(answer);
+        if (passed !== undefined) this.#listener.onAnswer(passed);
+      }
     }
     this.#pump();
+  }
+
+  /** The member cannot serve the watch now. A new link reopens it too, whichever comes first. */
+  #reopenSoon(watch: ResumedWatch): void {
+    watch.detach();
+    this.#reopenTimer ??= this.#options.clock.setTimer(WATCH_RETRY_MS, () => {
+      this.#reopenTimer = undefined;
+      const { link } = this.#choice;
+      for (const each of this.#watches.values()) if (each.isDetached && link !== undefined) each.open(link, this.revision);
+    });
   }
 
   /** Watches and reads go on over the next link by themselves. A change must be queued again. */

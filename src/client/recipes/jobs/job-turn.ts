@@ -12,6 +12,8 @@ export interface JobTurnParts {
   readonly heldMsMax: number;
   /** Tells the user of an error. It does not throw. */
   readonly report: (error: unknown) => void;
+  /** Takes over a run that has exceeded its limit. The promise resolves if the function ever settles. */
+  readonly onAbandoned: (run: Promise<unknown>) => void;
 }
 
 export class JobTurn {
@@ -19,12 +21,14 @@ export class JobTurn {
   readonly report: JobTurnParts["report"];
   /** Ends when the lock is lost or the job closes. A closing job still has the lock, and can write. */
   readonly ending: Ending = new Ending();
-  /** The runs that have not settled. None of them rejects. */
+  /** The runs that have neither settled nor exceeded their limit. None of them rejects. */
   readonly runs: Set<Promise<boolean>> = new Set();
   readonly #clock: Clock;
   readonly #heldMsMax: number;
+  readonly #onAbandoned: JobTurnParts["onAbandoned"];
 
-  constructor({ holder, clock, heldMsMax, report }: JobTurnParts) {
+  constructor({ holder, clock, heldMsMax, report, onAbandoned }: JobTurnParts) {
+    this.#onAbandoned = onAbandoned;
     this.holder = holder;
     this.report = report;
     this.#clock = clock;
@@ -43,10 +47,24 @@ export class JobTurn {
   /** Starts the function. Resolves with true if it has returned, and the lock was held until then. */
   run(work: (context: HeldContext) => unknown): Promise<boolean> {
     const run = Promise.resolve()
-      .then(() => this.#call(work))
+      .then(() => this.#callWithinLimit(work))
       .finally(() => this.runs.delete(run));
     this.runs.add(run);
     return run;
+  }
+
+  /** A function that hangs must not keep this replica from its next turn. */
+  #callWithinLimit(work: (context: HeldContext) => unknown): Promise<boolean> {
+    if (this.#heldMsMax === Number.POSITIVE_INFINITY) return this.#call(work);
+    return new Promise((resolve) => {
+      const timer = this.#clock.setTimer(this.#heldMsMax, () => {
+        this.holder.onHeldTooLong();
+        this.#onAbandoned(call);
+        resolve(false);
+      });
+      const call = this.#call(work).finally(() => timer.cancel());
+      void call.then(resolve);
+    });
   }
 
   async #call(work: (context: HeldContext) => unknown): Promise<boolean> {
@@ -54,7 +72,6 @@ export class JobTurn {
     // Each run has a signal of its own, so that the listeners of many runs do not pile up.
     const ending = new Ending();
     const undoEnding = ending.endWith(this.ending);
-    const undoLimit = holder.limit(this.#heldMsMax);
     const until = this.#clock.now() + this.#heldMsMax;
     try {
       await work({
@@ -72,7 +89,6 @@ export class JobTurn {
       // Work that the function has left behind must not outlive the lock.
       ending.end(() => closedError("this run of the job"));
       undoEnding();
-      undoLimit();
     }
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Runs a singleton or a schedule. A replica queues for the lock of the job's name, has its
- * turn, waits until all runs of the turn have settled, releases the lock, and queues again.
+ * turn, waits until its runs have settled or exceeded heldMsMax, releases the lock, and queues again.
  */
 import { EngineError } from "../../../errors.ts";
 import { checkOptions, checkSignal } from "../../checks.ts";
@@ -37,6 +37,9 @@ export class Job implements Singleton {
   readonly #done: Promise<void>;
   #turn: JobTurn | undefined;
   #failures = 0;
+  /** The number of runs that have exceeded heldMsMax and not settled, and the wakeup for close(). */
+  #abandoned = 0;
+  #onNoneAbandoned: (() => void) | undefined;
 
   /** Begins at once. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
   constructor(scope: Scope, name: string, options: JobOptions, work: JobWork) {
@@ -55,6 +58,7 @@ export class Job implements Singleton {
 
   get state(): Singleton["state"] {
     if (this.#turn !== undefined && this.#turn.runs.size > 0) return this.#turn.ending.isOver() ? "stopping" : "running";
+    if (this.#abandoned > 0) return "stopping";
     return this.#closing.isOver() ? "closed" : "waiting";
   }
 
@@ -90,7 +94,13 @@ export class Job implements Singleton {
       const pauseMs = Math.min(FAILURE_PAUSE_MS_MAX, delayMs * 2 ** (this.#failures - 1));
       await this.#closing.sleep(this.#scope.host.clock, Math.max(0, pauseMs - delayMs));
     }
+    if (this.#abandoned > 0) await new Promise<void>((resolve) => (this.#onNoneAbandoned = resolve));
     this.#scope.forget(this);
+  }
+
+  #onAbandoned(run: Promise<unknown>): void {
+    this.#abandoned++;
+    void run.then(() => --this.#abandoned === 0 && this.#onNoneAbandoned?.());
   }
 
   async #queueForTurn(): ReturnType<JobWork["takeTurn"]> {
@@ -101,7 +111,13 @@ export class Job implements Singleton {
     try {
       const holder = (await acquisition.run())!;
       const begunAt = clock.now();
-      this.#turn = new JobTurn({ holder, clock, heldMsMax: this.#request.heldMsMax, report: (error) => this.#report(error) });
+      this.#turn = new JobTurn({
+        holder,
+        clock,
+        heldMsMax: this.#request.heldMsMax,
+        report: (error) => this.#report(error),
+        onAbandoned: (run) => this.#onAbandoned(run),
+      });
       this.#turn.ending.endWith(acquisition.ending);
       const outcome = await this.#work.takeTurn(this.#turn);
       if (clock.now() - begunAt >= FAILURE_PAUSE_MS_MAX) this.#failures = 0;

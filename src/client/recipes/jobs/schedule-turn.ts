@@ -7,24 +7,23 @@ import { EngineError } from "../../../errors.ts";
 import { dateOf, type Clock } from "../../../host/clock.ts";
 import type { ScheduleContext, ScheduleOptions, SkippedTick } from "../../job.ts";
 import { callBack } from "../failures.ts";
+import type { RecipeHost } from "../scope.ts";
 import type { JobTurn } from "./job-turn.ts";
-import { TickRecord } from "./tick-record.ts";
-import type { NextTick } from "./ticks.ts";
+import { TickRecord, type ScheduleOrigin } from "./tick-record.ts";
+import { lastTickIn, type NextTick } from "./ticks.ts";
 
 /** Timers notice neither a wall clock that is set nor a suspension. So it is read this often. */
 const WALL_LOOK_MS = 1_000;
-/** With `missed: "skip"`, a tick may start this late. */
-const LATE_MS_MAX = 1_000;
-/** One claim covers at most this many ticks, so that a long outage does not block the thread. */
-const CLAIMED_TICKS_MAX = 1_000;
+/** Skipped ticks beyond this number are reported as one span, so that a long outage does not block the thread. */
+const REPORTED_TICKS_MAX = 3_000;
 /** If the last tick is further ahead of this machine's clock, the user is told. */
 const AHEAD_MS_MAX = 60_000;
 
-export interface SchedulePlan {
+export interface SchedulePlan extends ScheduleOrigin {
   readonly nextTick: NextTick;
-  /** The instant of the call of schedule(). */
-  readonly since: number;
-  readonly missed: NonNullable<ScheduleOptions["missed"]>;
+  /** True if every tick within the grace period runs, and false if only the latest does. */
+  readonly runsAllMissed: boolean;
+  readonly misfireGraceMs: number;
   readonly runsMax: number;
   readonly onSkipped: ScheduleOptions["onSkipped"];
   readonly work: (context: ScheduleContext) => unknown;
@@ -38,11 +37,11 @@ export class ScheduleTurn {
   /** The wall time at which the latest run began. */
   #startedAt = 0;
 
-  constructor(turn: JobTurn, clock: Clock, plan: SchedulePlan) {
+  constructor(turn: JobTurn, host: RecipeHost, plan: SchedulePlan) {
     this.#turn = turn;
-    this.#clock = clock;
+    this.#clock = host.clock;
     this.#plan = plan;
-    this.#record = new TickRecord(turn, clock, plan.since);
+    this.#record = new TickRecord(turn, host, plan);
   }
 
   /** Resolves when the turn is over. Its runs may still go on. */
@@ -52,6 +51,7 @@ export class ScheduleTurn {
       while (!this.#turn.isOver()) {
         const { claimed, confirmed } = this.#record.marks;
         if (confirmed < claimed) await this.#reportUnconfirmed();
+        else if (this.#record.isDirty) await this.#record.write(this.#record.marks);
         else await this.#tickAfter(claimed);
       }
     } catch (error) {
@@ -61,26 +61,25 @@ export class ScheduleTurn {
 
   async #reportUnconfirmed(): Promise<void> {
     const { claimed, confirmed } = this.#record.marks;
-    const ticks = this.#ticksIn({ after: confirmed, until: claimed });
-    for (const tick of ticks) this.#skip(tick, "unconfirmed");
-    await this.#record.write({ claimed, confirmed: ticks.at(-1) ?? claimed });
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed");
+    await this.#record.write({ claimed, confirmed: claimed });
   }
 
   async #tickAfter(claimed: number): Promise<void> {
-    const { nextTick, missed } = this.#plan;
+    const { nextTick, runsAllMissed, misfireGraceMs } = this.#plan;
     const first = nextTick(claimed);
     const now = await this.#sleepUntil(first);
     // A missed tick waits for the run before it. Only a tick that comes during a run overlaps it.
-    if (missed === "all" && first <= this.#startedAt && this.#isFull())
-      await this.#turn.ending.race(Promise.race(this.#turn.runs));
+    if (runsAllMissed && first <= this.#startedAt && this.#isFull()) await this.#turn.ending.race(Promise.race(this.#turn.runs));
     if (this.#turn.isOver()) return;
-    const ticks = missed === "all" ? [first] : this.#ticksIn({ after: claimed, until: now });
-    const last = ticks.pop()!;
+    // One claim passes over all ticks that cannot run any more.
+    const until = runsAllMissed ? Math.max(first, now - misfireGraceMs) : now;
+    const last = lastTickIn(nextTick, claimed, until);
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
-    for (const tick of ticks) this.#skip(tick, "missed");
-    if (this.#isTooLate(last, now) || this.#turn.holder.isLost()) this.#skip(last, "missed");
+    this.#skipAll({ after: claimed, until: last - 1 }, "missed");
+    if (this.#clock.wallNow() - last > misfireGraceMs || this.#turn.holder.isLost()) this.#skip(last, "missed");
     else if (this.#isFull()) this.#skip(last, "overlap");
-    else if (this.#turn.isOver()) return await this.#giveBack(ticks.at(-1) ?? claimed);
+    else if (this.#turn.isOver()) return await this.#giveBack(last - 1);
     else await this.#start(last);
     await this.#record.write({ claimed: last, confirmed: last });
   }
@@ -88,12 +87,6 @@ export class ScheduleTurn {
   /** Leaves a tick to the next replica, because the job was closed while its claim was under way. */
   async #giveBack(before: number): Promise<void> {
     await this.#record.write({ claimed: before, confirmed: before });
-  }
-
-  #isTooLate(tick: number, now: number): boolean {
-    const { nextTick, missed } = this.#plan;
-    if (missed === "all") return false;
-    return nextTick(tick) <= now || (missed === "skip" && this.#clock.wallNow() - tick > LATE_MS_MAX);
   }
 
   #isFull(): boolean {
@@ -113,16 +106,17 @@ export class ScheduleTurn {
     });
   }
 
-  #skip(tick: number, reason: SkippedTick["reason"]): void {
+  #skip(tick: number, reason: SkippedTick["reason"], more: Pick<SkippedTick, "through"> = {}): void {
     const { onSkipped } = this.#plan;
-    if (onSkipped !== undefined) callBack(() => onSkipped({ scheduledAt: dateOf(tick), reason }), this.#turn.report);
+    if (onSkipped !== undefined) callBack(() => onSkipped({ scheduledAt: dateOf(tick), reason, ...more }), this.#turn.report);
   }
 
-  #ticksIn({ after, until }: { readonly after: number; readonly until: number }): number[] {
-    const { nextTick } = this.#plan;
-    const ticks: number[] = [];
-    for (let tick = nextTick(after); tick <= until && ticks.length < CLAIMED_TICKS_MAX; tick = nextTick(tick)) ticks.push(tick);
-    return ticks;
+  #skipAll({ after, until }: { readonly after: number; readonly until: number }, reason: SkippedTick["reason"]): void {
+    const { nextTick, onSkipped } = this.#plan;
+    if (onSkipped === undefined) return;
+    let tick = nextTick(after);
+    for (let count = 0; tick <= until && count < REPORTED_TICKS_MAX; count++, tick = nextTick(tick)) this.#skip(tick, reason);
+    if (tick <= until) this.#skip(tick, reason, { through: dateOf(lastTickIn(nextTick, after, until)) });
   }
 
   /** Resolves with the wall time, which is before the tick only if the turn is over. */

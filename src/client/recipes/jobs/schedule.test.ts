@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { HEALTHY_LINK } from "../../../testing/simulated/sim-network.ts";
-import type { Schedule, ScheduleOptions } from "../../job.ts";
+import type { Schedule, ScheduleContext, ScheduleOptions, SkippedTick } from "../../job.ts";
 import { Replicas } from "../test/replicas.ts";
 
 interface Scene {
@@ -11,6 +11,7 @@ interface Scene {
   readonly told: string[];
 }
 
+const HOUR_MS = 3_600_000;
 const NIGHTLY = { cron: "0 3 * * *" };
 
 /** Starts the schedule on each replica, just after 02:59:58 on 1 March. The first replica holds it. */
@@ -122,4 +123,67 @@ test("errors of the function, a clock far behind the last tick, and a foreign re
   sim.setWallClocks("2025-03-02T03:00Z");
   await sim.advance(1_500);
   assert.match(told.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not the record of a schedule/);
+});
+
+test("a changed expression or time zone starts at its deployment, and an unchanged one catches up", async (context) => {
+  for (const [options, expected] of [
+    [{ cron: "0 4 * * *" }, "03-03T04:00:00"],
+    [{ ...NIGHTLY, timeZone: "America/New_York" }, "03-03T08:00:00"],
+    [{ everyMs: 86_400_000, missed: "all" }, "03-03T00:00:00"],
+    [{ cron: " 0  3 * * *", timeZone: "UTC" }, "03-02T03:00:00 03-03T03:00:00"],
+  ] as const) {
+    const { sim, jobs } = await begin(context, NIGHTLY);
+    await sim.advance(3_000);
+    await sim.wait(Promise.all(jobs.map((job) => job.close())));
+    sim.setWallClocks("2025-03-02T12:00Z");
+    const ran: string[] = [];
+    const work = ({ scheduledAt }: ScheduleContext): number => ran.push(scheduledAt.toISOString().slice(5, 19));
+    const first = sim.engines[0].schedule("job", options, work);
+    await sim.advance(2_000);
+    await sim.wait(first.close());
+    // The next replica starts after the first tick of the new timetable, which is still due.
+    sim.setWallClocks("2025-03-03T12:00Z");
+    sim.engines[1].schedule("job", options, work);
+    await sim.advance(2_000);
+    assert.equal(ran.join(" "), expected);
+  }
+});
+
+test("a tick runs late only within misfireGraceMs", async (context) => {
+  for (const [options, expected] of [
+    [{ misfireGraceMs: 8 * HOUR_MS }, "missed missed missed"],
+    [{ misfireGraceMs: 10 * HOUR_MS, missed: "skip" }, "missed missed n1"],
+    [{ misfireGraceMs: 34 * HOUR_MS, missed: "all" }, "missed n1 n1"],
+  ] as const) {
+    const { sim, told } = await begin(context, { ...NIGHTLY, ...options });
+    sim.setWallClocks("2025-03-03T12:00Z");
+    await sim.advance(2_000);
+    assert.equal(told.map((line) => line.split(" ")[1]).join(" "), expected);
+  }
+});
+
+test("catching up after a year takes two writes, and reports the rest of the missed ticks as one span", async (context) => {
+  const sim = await Replicas.open(context);
+  sim.setWallClocks("2025-03-01T00:00:01Z");
+  const skipped: SkippedTick[] = [];
+  const ran: Date[] = [];
+  const options = { cron: "*/10 * * * * *", timeZone: "Europe/Berlin", onSkipped: (tick: SkippedTick) => skipped.push(tick) };
+  sim.engines[0].schedule("job", options, ({ scheduledAt }) => ran.push(scheduledAt));
+  await sim.advance(500);
+  sim.setWallClocks("2026-03-01T00:00:01Z");
+  await sim.advance(2_000);
+  assert.deepEqual(ran, [new Date("2026-03-01T00:00:00Z")]);
+  assert.equal(skipped.length, 3_001);
+  const span = { scheduledAt: new Date("2025-03-01T08:20:10Z"), through: new Date("2026-02-28T23:59:50Z"), reason: "missed" };
+  assert.deepEqual(skipped.at(-1), span);
+  assert.equal((await sim.wait(sim.engines[0].get("job.last-tick")))?.version, 3);
+});
+
+test("runs that hang past heldMsMax remove no replica from the schedule", async (context) => {
+  const { sim, jobs, told } = await begin(context, { everyMs: 4_000, heldMsMax: 1_000 }, () => new Promise(() => {}));
+  await sim.advance(28_000);
+  const ranOn = told.flatMap((line) => / (n\d)$/.exec(line)?.[1] ?? []);
+  assert.deepEqual(ranOn, ["n1", "n2", "n3", "n1", "n2", "n3", "n1"]);
+  assert.equal(told.filter((line) => line.includes("heldMsMax")).length, 7);
+  assert.equal(jobs[0]!.state, "stopping");
 });

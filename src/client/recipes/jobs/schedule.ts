@@ -1,16 +1,27 @@
 /** A job whose function runs at each tick. The interfaces Recipes and Schedule describe it. */
 import { dateOf, type Clock } from "../../../host/clock.ts";
-import { checkChoice, checkOptions } from "../../checks.ts";
+import { checkChoice, checkNumber, checkOptions } from "../../checks.ts";
 import type { Schedule, ScheduleOptions } from "../../job.ts";
 import { checkCallback } from "../locks/lock-request.ts";
-import type { Scope } from "../scope.ts";
+import type { RecipeHost, Scope } from "../scope.ts";
 import { Job, JOB_OPTIONS, RESTART_DELAY_MS } from "./job.ts";
 import { ScheduleTurn, type SchedulePlan } from "./schedule-turn.ts";
 import { ticksOf, type NextTick } from "./ticks.ts";
 
-const KNOWN: ReadonlySet<string> = new Set([...JOB_OPTIONS, "cron", "everyMs", "timeZone", "missed", "overlap", "onSkipped"]);
+const KNOWN: ReadonlySet<string> = new Set([
+  ...JOB_OPTIONS,
+  "cron",
+  "everyMs",
+  "timeZone",
+  "missed",
+  "misfireGraceMs",
+  "overlap",
+  "onSkipped",
+]);
 /** With `overlap: "allow"`, a tick is skipped while this many runs go on. */
 const OVERLAPPING_RUNS_MAX = 100;
+/** The grace period with `missed: "skip"`. It leaves time for the claim. */
+const SKIP_GRACE_MS = 1_000;
 
 export class ScheduledJob extends Job implements Schedule {
   readonly #clock: Clock;
@@ -19,11 +30,11 @@ export class ScheduledJob extends Job implements Schedule {
   constructor(scope: Scope, name: string, when: string | ScheduleOptions | undefined, work: SchedulePlan["work"]) {
     const options: ScheduleOptions = typeof when === "string" || when === undefined ? { cron: when } : when;
     const { clock } = scope.host;
-    const plan = planOf(options, work, clock);
+    const plan = planOf(options, work, scope.host);
     super(scope, name, options, {
       restartDelayMs: RESTART_DELAY_MS,
       takeTurn: async (turn) => {
-        await new ScheduleTurn(turn, clock, plan).run();
+        await new ScheduleTurn(turn, scope.host, plan).run();
         return "again";
       },
     });
@@ -37,13 +48,27 @@ export class ScheduledJob extends Job implements Schedule {
   }
 }
 
-function planOf(options: ScheduleOptions, work: SchedulePlan["work"], clock: Clock): SchedulePlan {
+function planOf(options: ScheduleOptions, work: SchedulePlan["work"], host: RecipeHost): SchedulePlan {
   checkOptions(options, KNOWN, "options");
   const { missed = "latest", overlap = "skip", onSkipped } = options;
   checkChoice(missed, "missed", ["latest", "skip", "all"]);
+  const { misfireGraceMs = missed === "skip" ? SKIP_GRACE_MS : Number.POSITIVE_INFINITY } = options;
+  checkNumber(misfireGraceMs, "misfireGraceMs", { min: 1, max: Number.POSITIVE_INFINITY, integer: false });
   checkChoice(overlap, "overlap", ["skip", "allow"]);
   if (onSkipped !== undefined) checkCallback(onSkipped, "onSkipped");
   checkCallback(work, "fn");
   const runsMax = overlap === "allow" ? OVERLAPPING_RUNS_MAX : 1;
-  return { nextTick: ticksOf(options), since: Math.floor(clock.wallNow()), missed, runsMax, onSkipped, work };
+  const nextTick = ticksOf(options);
+  const { cron, everyMs, timeZone = "UTC" } = options;
+  return {
+    nextTick,
+    timetable: cron === undefined ? `every ${everyMs} ms` : `${cron.trim().replaceAll(/\s+/g, " ")} in ${timeZone}`,
+    since: Math.floor(host.clock.wallNow()),
+    clusterId: host.clusterId(),
+    runsAllMissed: missed === "all",
+    misfireGraceMs,
+    runsMax,
+    onSkipped,
+    work,
+  };
 }

@@ -3,10 +3,10 @@
  * record that its writer has last seen, and the ownership of the lock.
  */
 import { EngineError } from "../../../errors.ts";
-import type { Clock } from "../../../host/clock.ts";
 import { decodeJson } from "../../../host/text.ts";
 import type { KeyValue } from "../../kv.ts";
 import { isOutage, OUTAGE_PAUSE_MS } from "../failures.ts";
+import type { RecipeHost } from "../scope.ts";
 import type { JobTurn } from "./job-turn.ts";
 
 /** Both are instants, and confirmed <= claimed. */
@@ -17,20 +17,41 @@ export interface TickMarks {
   readonly confirmed: number;
 }
 
+/** What this replica knows about its schedule before it has read the record. */
+export interface ScheduleOrigin {
+  /** The expression and zone, or the interval. */
+  readonly timetable: string;
+  /** The instant of the call of schedule(). */
+  readonly since: number;
+  /** The cluster at that instant, or "" if it was unknown. */
+  readonly clusterId: string;
+}
+
+interface StoredRecord extends TickMarks {
+  readonly timetable?: string;
+  readonly cluster?: string;
+}
+
 export class TickRecord {
+  /** True while `marks` has been adjusted to another timetable or cluster, and not yet written. */
+  isDirty = false;
   readonly #turn: JobTurn;
-  readonly #clock: Clock;
+  readonly #host: RecipeHost;
+  readonly #origin: ScheduleOrigin;
   readonly #key: string;
   #marks: TickMarks;
   /** It is 0 while the key is not known to exist. */
   #modRevision = 0;
 
-  /** `since` is where a schedule begins that has no record yet. */
-  constructor(turn: JobTurn, clock: Clock, since: number) {
+  constructor(turn: JobTurn, host: RecipeHost, origin: ScheduleOrigin) {
     this.#turn = turn;
-    this.#clock = clock;
+    this.#host = host;
+    this.#origin = origin;
     // The key is not below NAME/, where etcd's own clients would take it for a holder.
     this.#key = `${turn.holder.request.name}.last-tick`;
+    // A backup may be older than the record.
+    const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
+    const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
     this.#marks = { claimed: since, confirmed: since };
   }
 
@@ -53,7 +74,7 @@ export class TickRecord {
         return await this.#tryWrite(marks);
       } catch (error) {
         if (!isOutage(error) || this.#turn.isOver()) throw error;
-        await this.#turn.ending.sleep(this.#clock, OUTAGE_PAUSE_MS);
+        await this.#turn.ending.sleep(this.#host.clock, OUTAGE_PAUSE_MS);
       }
     }
   }
@@ -61,7 +82,12 @@ export class TickRecord {
   async #tryWrite(marks: TickMarks): Promise<boolean> {
     const { holder } = this.#turn;
     const key = this.#key;
-    const value = JSON.stringify({ ...marks, token: holder.token });
+    const value = JSON.stringify({
+      ...marks,
+      token: holder.token,
+      timetable: this.#origin.timetable,
+      cluster: this.#host.clusterId(),
+    });
     const result = await holder.txn({
       compare: [{ key, modRevision: this.#modRevision }],
       success: [{ put: key, value }],
@@ -70,19 +96,32 @@ export class TickRecord {
     if (result.succeeded) {
       this.#marks = marks;
       this.#modRevision = result.revision;
+      this.isDirty = false;
       return true;
     }
     const [found] = result.results;
     this.#modRevision = found?.modRevision ?? 0;
-    if (found !== undefined) this.#marks = marksOf(found);
+    if (found !== undefined) this.#adopt(recordOf(found));
     // An earlier try may have applied without an answer. The token shows that it was this holder's.
     return found?.text() === value;
   }
+
+  #adopt({ timetable = this.#origin.timetable, cluster = this.#host.clusterId(), ...marks }: StoredRecord): void {
+    // A changed timetable starts at its deployment. Its earlier ticks were never due.
+    const isChanged = timetable !== this.#origin.timetable;
+    const start = isChanged ? this.#origin.since : 0;
+    // The record is from a backup. Any tick since then may have run in the old cluster.
+    const isRestored = cluster !== this.#host.clusterId();
+    const doubtful = isRestored ? Math.floor(this.#host.clock.wallNow()) : 0;
+    this.#marks = { claimed: Math.max(marks.claimed, start, doubtful), confirmed: Math.max(marks.confirmed, start) };
+    this.isDirty = isChanged || isRestored;
+  }
 }
 
-function marksOf({ key, value }: KeyValue): TickMarks {
-  const { claimed, confirmed } = (decodeJson(value) ?? {}) as TickMarks;
-  if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return { claimed, confirmed };
+function recordOf({ key, value }: KeyValue): StoredRecord {
+  const record = (decodeJson(value) ?? {}) as StoredRecord;
+  const { claimed, confirmed } = record;
+  if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return record;
   const details = { what: key, found: "another value", supported: "the record of a schedule" };
   throw new EngineError("INCOMPATIBLE", `the key ${key} is not the record of a schedule: delete it, or rename the job`, details);
 }

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { code } from "../../test/failing.ts";
-import { ticksOf } from "./ticks.ts";
+import { lastTickIn, ticksOf } from "./ticks.ts";
 
 /** Returns the next three ticks as days and times in UTC. */
 function three(options: Parameters<typeof ticksOf>[0], after: string): string {
@@ -22,8 +22,50 @@ test("a local time that summer time skips runs at the change", () => {
 test("a local time that summer time doubles runs once", () => {
   assert.equal(three({ cron: "30 2 * * *", timeZone }, "2025-10-25T00:00Z"), "25T00:30 26T00:30 27T01:30");
   assert.equal(three({ cron: "30 2,14 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T13:30 27T01:30");
-  assert.equal(three({ cron: "30 * * * *", timeZone }, "2025-10-26T01:10Z"), "26T02:30 26T03:30 26T04:30");
+  assert.equal(three({ cron: "*/30 2 * * *", timeZone }, "2025-10-25T23:00Z"), "26T00:00 26T00:30 27T01:00");
   assert.equal(three({ cron: "30 1 * * *", timeZone: "America/New_York" }, "2025-11-01T00:00Z"), "01T05:30 02T05:30 03T06:30");
+});
+
+test("hourly and faster jobs keep their pace across both DST transitions", () => {
+  for (const [zone, ...transitions] of [
+    [timeZone, "2025-10-26T01:00Z", "2025-03-30T01:00Z"],
+    ["America/Santiago", "2025-04-06T03:00Z", "2025-09-07T04:00Z"],
+    ["Antarctica/Troll", "2025-10-26T01:00Z", "2025-03-30T01:00Z"],
+    ["Australia/Lord_Howe", "2025-04-05T15:00Z", "2025-10-04T15:30Z"],
+  ] as const) {
+    for (const [cron, stepMs] of [
+      ["*/10 * * * *", 600_000],
+      ["0 * * * *", 3_600_000],
+    ] as const) {
+      // Its clocks change by half an hour.
+      if (zone === "Australia/Lord_Howe" && stepMs === 3_600_000) continue;
+      const next = ticksOf({ cron, timeZone: zone });
+      for (const transition of transitions.map(Date.parse)) {
+        for (let at = transition - 4 * 3_600_000; at < transition + 4 * 3_600_000; at += 300_000)
+          for (const after of [at - 1, at])
+            assert.equal(
+              next(after),
+              (Math.floor(after / stepMs) + 1) * stepMs,
+              `${cron} in ${zone} after ${new Date(after).toISOString()}`,
+            );
+      }
+    }
+  }
+  assert.equal(three({ cron: "30 0-6 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T01:30 26T02:30");
+});
+
+test("a field may be a start with a step", () => {
+  assert.equal(three({ cron: "5/15 * * * *" }, "2025-03-08T00:30Z"), "08T00:35 08T00:50 08T01:05");
+  assert.equal(three({ cron: "0 0/5 * * * ?" }, "2025-03-08T00:06Z"), "08T00:10 08T00:15 08T00:20");
+});
+
+test("the last tick of an interval is the one that a walk over all ticks ends at", () => {
+  for (const options of [{ everyMs: 3_333_333 }, { cron: "7,8 1-3 * * 0", timeZone }]) {
+    const next = ticksOf(options);
+    const after = Date.parse("2025-10-18T00:00Z");
+    for (let count = 0, tick = next(after); count < 20; count++, tick = next(tick))
+      for (const until of [tick, tick + 0.5, next(tick) - 1]) assert.equal(lastTickIn(next, after, until), tick);
+  }
 });
 
 test("ticks depend neither on the machine's zone nor on when a replica starts", () => {

@@ -2,10 +2,13 @@
  * The instants at which a schedule ticks, in milliseconds since the Unix epoch.
  *
  * The library croner finds the local times that an expression matches. This file turns them into
- * instants, because croner's rules for summer time depend on the form of the expression: it drops
- * a skipped 02:30 for "30 2,14 * * *", and runs a doubled one twice. Here one rule holds for all.
+ * instants, with these rules for daylight saving time:
+ *
+ * * A local time that is skipped runs at the transition.
+ * * A local time that is repeated runs once, unless the expression also matches the hours before and
+ *   after it. Such a job is periodic, and keeps its pace.
  */
-import type { Cron } from "croner";
+import type { Cron, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../../errors.ts";
 import { dateOf } from "../../../host/clock.ts";
 import { checkNumber, describeValue } from "../../checks.ts";
@@ -14,7 +17,10 @@ import { checkWords } from "../locks/lock-request.ts";
 import loadCroner from "./load-croner.cts";
 
 const EVERY_MS_MIN = 10;
+const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
+/** No time zone sets its clocks back by more. */
+const REPEAT_MS_MAX = 3 * HOUR_MS;
 const EVERY_MS_MAX = 3_660 * DAY_MS;
 
 /** Returns the first tick after an instant, or Infinity if there is none. */
@@ -32,29 +38,64 @@ export function ticksOf({ cron, everyMs, timeZone }: Pick<ScheduleOptions, "cron
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
 }
 
+/** Returns the last tick in (after, until], which must contain one. It takes logarithmic time. */
+export function lastTickIn(nextTick: NextTick, after: number, until: number): number {
+  let last = nextTick(after);
+  // There is no tick in (end, until].
+  for (let end = Math.floor(until); nextTick(last) <= end;) {
+    const middle = Math.floor((last + end) / 2);
+    const tick = nextTick(middle);
+    if (tick <= end) last = tick;
+    else end = middle;
+  }
+  return last;
+}
+
 function cronTicks(expression: string, timeZone: string | undefined): NextTick {
-  const nextLocal = localTimesOf(expression);
+  const { nextLocal, isPeriodicAt } = localTimesOf(expression);
   if (timeZone === undefined) return nextLocal;
   const offsetAt = offsetsOf(timeZone);
-  return (after) => {
-    // The loop passes over the rest of a doubled hour, whose local times have all had their tick.
+  const nextFirstPass = (after: number): number => {
     for (let local = nextLocal(after + offsetAt(after)); Number.isFinite(local); local = nextLocal(local)) {
       const instant = firstInstantOf(local, offsetAt);
       if (instant > after) return instant;
     }
     return Number.POSITIVE_INFINITY;
   };
+  return (after) => {
+    const [earlier, later] = [offsetAt(after - REPEAT_MS_MAX), offsetAt(after + REPEAT_MS_MAX)];
+    if (earlier <= later) return nextFirstPass(after);
+    // The clocks are set back nearby, and repeat the local times from `transition + later` to `repeatEnd`.
+    const transition = transitionIn(after - REPEAT_MS_MAX, after + REPEAT_MS_MAX, offsetAt);
+    const repeatEnd = transition + earlier;
+    const local = nextLocal(Math.max(after, transition - 1) + later);
+    const secondPass = local < repeatEnd && isPeriodicAt(local) ? local - later : Number.POSITIVE_INFINITY;
+    if (after < transition) return Math.min(secondPass, nextFirstPass(after));
+    return Math.min(secondPass, nextFirstPass(Math.max(after, repeatEnd - later - 1)));
+  };
 }
 
 /** A local time is written as the instant at which a clock in UTC shows it. */
-function localTimesOf(expression: string): NextTick {
+interface LocalTimes {
+  readonly nextLocal: NextTick;
+  /** Returns whether the expression matches the hours before and after this time. */
+  readonly isPeriodicAt: (local: number) => boolean;
+}
+
+function localTimesOf(expression: string): LocalTimes {
   checkWords(expression, "cron");
-  const croner = (loadCroner as unknown as () => { readonly Cron: typeof Cron })();
+  const croner = (loadCroner as unknown as () => { readonly Cron: typeof Cron; readonly CronPattern: typeof CronPattern })();
   try {
-    const cron = new croner.Cron(expression, { utcOffset: 0, mode: "5-or-6-parts" });
+    // sloppyRanges accepts a start with a step, such as 5/15, as Quartz and Kubernetes do.
+    const syntax = { mode: "5-or-6-parts", sloppyRanges: true } as const;
+    const cron = new croner.Cron(expression, { ...syntax, utcOffset: 0 });
     if (cron.getOnce() !== null) throw new Error("it is a date");
     if (cron.nextRun(dateOf(0)) === null) throw new Error("no day matches it");
-    return (after) => cron.nextRun(dateOf(after))?.getTime() ?? Number.POSITIVE_INFINITY;
+    const { hour } = new croner.CronPattern(expression, undefined, syntax);
+    return {
+      nextLocal: (after) => cron.nextRun(dateOf(after))?.getTime() ?? Number.POSITIVE_INFINITY,
+      isPeriodicAt: (local) => [-HOUR_MS, HOUR_MS].every((step) => hour[dateOf(local + step).getUTCHours()] === 1),
+    };
   } catch (error) {
     throw invalidArgument("cron", `${describeValue(expression)} is no expression like "0 3 * * *": ${messageOf(error)}`);
   }
@@ -80,7 +121,13 @@ function firstInstantOf(local: number, offsetAt: OffsetAt): number {
   const after = offsetAt(local + DAY_MS);
   if (offsetAt(local - after) === after) return local - after;
   // The clocks jump over the local time, somewhere between these two instants.
-  let [early, late] = [local - after, local - before];
+  return transitionIn(local - after, local - before, offsetAt);
+}
+
+/** Returns the first instant in (from, to] whose offset differs from that at `from`. */
+function transitionIn(from: number, to: number, offsetAt: OffsetAt): number {
+  const before = offsetAt(from);
+  let [early, late] = [Math.floor(from), Math.ceil(to)];
   while (late - early > 1) {
     const middle = Math.floor((early + late) / 2);
     if (offsetAt(middle) === before) early = middle;

@@ -59,11 +59,11 @@ export class Candidate {
   /** Gives the lock up after this time, whatever its holder does. */
   limit(heldMsMax: number): Undo {
     if (heldMsMax === Number.POSITIVE_INFINITY) return () => {};
-    const timer = this.#clock.setTimer(heldMsMax, () => this.#onHeldTooLong());
+    const timer = this.#clock.setTimer(heldMsMax, () => this.onHeldTooLong());
     return () => timer.cancel();
   }
 
-  #onHeldTooLong(): void {
+  onHeldTooLong(): void {
     this.lose("it was held for longer than heldMsMax");
     this.close().catch(() => {}); // It does not reject.
   }
@@ -75,7 +75,7 @@ export class Candidate {
 
   /** Looks at the clocks, because the timers may not have fired yet. */
   isLost(): boolean {
-    if (this.#clock.now() >= this.#heldUntil) this.#onHeldTooLong();
+    if (this.#clock.now() >= this.#heldUntil) this.onHeldTooLong();
     else if (this.remainingMs() === 0) this.lose(LEASE_GONE);
     return this.ending.isOver();
   }

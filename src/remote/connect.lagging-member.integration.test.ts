@@ -1,0 +1,47 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { freeAddresses } from "../host/node-free-ports.ts";
+import { until } from "../host/test/until.ts";
+import { Engine, type LogRecord } from "../index.ts";
+import { serve } from "../server/index.ts";
+import { temporaryDirectory } from "../cli/test/processes.ts";
+import { batchesOf, connected } from "./test/clients.ts";
+
+/** Longer than a member lets a call wait for its leader. */
+const STRANDED_MS = 10_000;
+
+test("a watch and a view survive a stay on a member that has not caught up", { timeout: 120_000 }, async (context) => {
+  const { leader, lagging, nowhere } = await freeAddresses(["leader", "lagging", "nowhere"]);
+  const directory = temporaryDirectory(context);
+  const a = await Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: leader! } });
+  // The leader admits this member, but cannot reach it to send the log.
+  const peer = { listen: lagging!, advertise: nowhere! };
+  const b = await Engine.open({ dataDir: `${directory}/b`, name: "b", peer, join: [leader!] });
+  try {
+    await until(() => b.clusterId !== "", 60_000);
+    const { first, second } = await freeAddresses(["first", "second"]);
+    let server = await serve(a, { listen: first! });
+    let member: unknown;
+    const log = ({ message, fields }: LogRecord): unknown => message === "connected" && (member = fields["member"]);
+    const client = await connected(context, { endpoints: [first!, second!], timeoutMs: 60_000, connectTimeoutMs: 30_000, log });
+    const view = await client.view({ prefix: "flags/" });
+    const watch = client.watch({ prefix: "flags/" });
+    await watch.ready();
+    const event = batchesOf(watch)();
+    event.catch(() => {}); // It is awaited below.
+
+    const other = await serve(b, { listen: second! });
+    await server.close({ timeoutMs: 0 });
+    await until(() => member === b.memberId, 60_000);
+    // Nothing is to happen in this time, so there is no condition to wait for.
+    await new Promise((resolve) => setTimeout(resolve, STRANDED_MS));
+    const { revision } = await a.put("flags/a", "on");
+    server = await serve(a, { listen: first! });
+    assert.equal((await event).revision, revision);
+    await view.at(revision);
+    assert.equal(view.get("flags/a")?.text(), "on");
+    await Promise.all([client.close(), server.close({ timeoutMs: 0 }), other.close({ timeoutMs: 0 })]);
+  } finally {
+    await Promise.all([a.close(), b.close()]);
+  }
+});
