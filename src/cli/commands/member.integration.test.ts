@@ -30,9 +30,12 @@ test("the program changes members, and says what counts and why something is ref
   await says(["status"], /members +a, b \(learner\).*feature level 2.*only one disk counts/s);
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a learner that has caught up is ready");
   await says(["member", "remove", a.memberId], /is the only voter/, EXIT.refused);
-  await says(["member", "promote", b.memberId], / b +voter/);
+  await says(["member", "promote", "nobody"], /"nobody" is neither .* the members are a, b/, EXIT.usage);
+  // These names are also valid hex ids.
+  await says(["member", "promote", "b"], / b +voter/);
   await says(["member", "lead", b.memberId], / b +voter/);
   await says(["status"], /leader +b /);
+  await says(["move-leader", "b"], new RegExp(b.memberId));
   await says(["member", "demote", b.memberId], / b +learner/);
   await says(["member", "replace", a.memberId, b.memberId], /^id .*\n\w+ +b +voter.*\n$/);
 });

@@ -1,7 +1,7 @@
 /** The `member` commands show and change the members of a cluster. */
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { ASKING_OPTIONS, remoteOf, type Remote } from "../remote.ts";
-import type { ProtoMessage } from "../../api/schema/messages.ts";
+import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
 import type { CommandLine } from "../command-line.ts";
 import { isJson, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
@@ -12,11 +12,26 @@ type Member = ProtoMessage<"etcdserverpb.Member">;
 /** The numbers of an action and of an alarm in etcd's API. */
 const DEACTIVATE = 2;
 const CORRUPT = 2;
-/** Accepts 1 to 16 hex digits. */
-export function memberId(text: string): string {
-  if (!/^[0-9a-f]{1,16}$/.test(text))
-    throw usageError(`a member's ID must be 1 to 16 lower-case hex digits, not ${JSON.stringify(text)}`);
-  return text.padStart(16, "0");
+export const MEMBER_NOTE = "A member is given by its name or its id.";
+
+/**
+ * Resolves a member's id or name. A word that could be either is a name if a member has that name,
+ * unless it is also the id of a different member.
+ */
+export async function memberId(remote: Remote, word: string): Promise<string> {
+  // A full id needs no lookup, so it also works where the member list is out of date.
+  if (/^[0-9a-f]{16}$/.test(word)) return word;
+  const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
+  const id = /^[0-9a-f]{1,16}$/.test(word) ? word.padStart(16, "0") : undefined;
+  const matches = members.filter(({ ID, name }) => ID === id || (name === word && name !== ""));
+  if (matches.length > 1)
+    throw usageError(
+      `${JSON.stringify(word)} matches several members; give one of these ids: ${matches.map(({ ID }) => ID).join(", ")}`,
+    );
+  const found = matches[0]?.ID ?? id;
+  if (found !== undefined) return found;
+  const names = members.flatMap(({ name }) => name || []).toSorted();
+  throw usageError(`${JSON.stringify(word)} is neither a member's id nor its name; the members are ${names.join(", ")}`);
 }
 
 async function showMembers(members: readonly Member[], line: CommandLine, world: World): Promise<void> {
@@ -73,7 +88,11 @@ const memberCommand = (
   spec: Pick<ProgramCommand["spec"], "name" | "summary" | "words"> & Partial<Pick<ProgramCommand["spec"], "options" | "notes">>,
   ask: (remote: Remote, line: CommandLine) => Promise<{ readonly members: readonly Member[] }>,
 ): ProgramCommand => ({
-  spec: { ...spec, options: [...(spec.options ?? []), ...ASKING_OPTIONS] },
+  spec: {
+    ...spec,
+    notes: [...(spec.notes ?? []), ...(spec.words[0]?.name === "member" ? [MEMBER_NOTE] : [])],
+    options: [...(spec.options ?? []), ...ASKING_OPTIONS],
+  },
   run: async (line, world) => {
     const remote = remoteOf(line, world);
     try {
@@ -90,12 +109,12 @@ async function changeMember(
   remote: Remote,
   change: string,
   id: string,
-  by = "0",
+  by?: string,
 ): Promise<{ readonly members: readonly Member[] }> {
   await remote.call("d_engine.server.cluster.ClusterManagementService", "ChangeMember", {
     change,
-    id: memberId(id),
-    by: memberId(by),
+    id: await memberId(remote, id),
+    by: by === undefined ? NO_ID : await memberId(remote, by),
   });
   return remote.call("etcdserverpb.Cluster", "MemberList", {});
 }
@@ -152,37 +171,39 @@ export const memberCommands: readonly ProgramCommand[] = [
     (remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.word("url")], isLearner: line.flag("learner") }),
   ),
-  memberCommand({ name: "member remove", summary: "Removes a member.", words: [{ name: "id" }] }, (remote, line) =>
-    removeMember(remote, memberId(line.word("id"))),
+  memberCommand({ name: "member remove", summary: "Removes a member.", words: [{ name: "member" }] }, async (remote, line) =>
+    removeMember(remote, await memberId(remote, line.word("member"))),
   ),
-  memberCommand({ name: "member demote", summary: "Makes a voter a learner.", words: [{ name: "id" }] }, (remote, line) =>
-    changeMember(remote, "demote", line.word("id")),
+  memberCommand({ name: "member demote", summary: "Makes a voter a learner.", words: [{ name: "member" }] }, (remote, line) =>
+    changeMember(remote, "demote", line.word("member")),
   ),
   memberCommand(
     {
       name: "member replace",
       summary: "Removes a member, and gives its vote to the learner BY.",
-      words: [{ name: "id" }, { name: "by" }],
+      words: [{ name: "member" }, { name: "by" }],
     },
-    (remote, line) => changeMember(remote, "replace", line.word("id"), line.word("by")),
+    (remote, line) => changeMember(remote, "replace", line.word("member"), line.word("by")),
   ),
-  memberCommand({ name: "member lead", summary: "Makes a voter the leader.", words: [{ name: "id" }] }, (remote, line) =>
-    changeMember(remote, "moveLeader", line.word("id")),
+  memberCommand({ name: "member lead", summary: "Makes a voter the leader.", words: [{ name: "member" }] }, (remote, line) =>
+    changeMember(remote, "moveLeader", line.word("member")),
   ),
-  memberCommand({ name: "member promote", summary: "Makes a learner a voter.", words: [{ name: "id" }] }, (remote, line) =>
-    remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: memberId(line.word("id")) }),
+  memberCommand(
+    { name: "member promote", summary: "Makes a learner a voter.", words: [{ name: "member" }] },
+    async (remote, line) =>
+      remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await memberId(remote, line.word("member")) }),
   ),
   memberCommand(
     {
       name: "member repair",
       summary: "Lets a member with wrong data (alarm CORRUPT) fetch everything from the leader, and waits for it.",
-      words: [{ name: "id" }],
+      words: [{ name: "member" }],
       notes: ["If it takes longer than --timeout, the member goes on. Run the command again to wait for it."],
     },
     async (remote, line) => {
       await remote.call("etcdserverpb.Maintenance", "Alarm", {
         action: DEACTIVATE,
-        memberID: memberId(line.word("id")),
+        memberID: await memberId(remote, line.word("member")),
         alarm: CORRUPT,
       });
       return remote.call("etcdserverpb.Cluster", "MemberList", {});
@@ -192,9 +213,12 @@ export const memberCommands: readonly ProgramCommand[] = [
     {
       name: "member update",
       summary: "Changes the URL at which the other members reach a member.",
-      words: [{ name: "id" }, { name: "url" }],
+      words: [{ name: "member" }, { name: "url" }],
     },
-    (remote, line) =>
-      remote.call("etcdserverpb.Cluster", "MemberUpdate", { ID: memberId(line.word("id")), peerURLs: [line.word("url")] }),
+    async (remote, line) =>
+      remote.call("etcdserverpb.Cluster", "MemberUpdate", {
+        ID: await memberId(remote, line.word("member")),
+        peerURLs: [line.word("url")],
+      }),
   ),
 ];

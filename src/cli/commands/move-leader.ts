@@ -1,14 +1,20 @@
 /** `move-leader` makes another voter the leader. */
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { atEach } from "./endpoint.ts";
-import { memberId } from "./member.ts";
+import { MEMBER_NOTE, memberId } from "./member.ts";
 import { printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
 
 export const moveLeader: ProgramCommand = {
-  spec: { name: "move-leader", summary: "Makes the member ID the leader.", words: [{ name: "id" }], options: ASKING_OPTIONS },
+  spec: {
+    name: "move-leader",
+    summary: "Makes a voter the leader.",
+    words: [{ name: "member" }],
+    options: ASKING_OPTIONS,
+    notes: [MEMBER_NOTE],
+  },
   run: async (line, world) => {
-    const target = memberId(line.word("id"));
+    const target = await withRemote(line, world, (remote) => memberId(remote, line.word("member")));
     // Only the leader can hand over its leadership, so the command looks for it.
     const found = await atEach(line, world, async (remote) => {
       const status = await remote.call("etcdserverpb.Maintenance", "Status", {});

@@ -176,7 +176,8 @@ export function joinOf(
   name: string,
 ): readonly string[] | undefined {
   const urls = settings.list("join");
-  if (urls !== undefined) return urls.map((url) => addressesOf([parseListenUrl(url, "join")]));
+  if (urls !== undefined)
+    return urls.map((url) => addressesOf([parseListenUrl(url.includes("://") ? url : `http://${url}`, "join")]));
   const others = Object.entries(existing ?? {}).flatMap(([other, address]) => (other === name ? [] : [address]));
   return others.length === 0 ? undefined : others;
 }

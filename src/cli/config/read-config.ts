@@ -38,10 +38,11 @@ export async function readConfig(line: CommandLine, { environment }: World, isSe
   const { remarks } = loaded;
   const config = withFoundedName(loaded.config, founded?.name);
   const discovered = await withDiscovered(config, founded);
-  // A node that has not joined yet still needs the addresses of the others, and so does one that was
+  // A node that has no cluster yet still needs the addresses of the others, and so does one that was
   // removed and may come back.
   const comesBack = isRemoved(founded) && config.get("if-wiped")?.value === "replace";
-  const asked = nodeConfig(discovered.config, founded !== undefined && founded.phase !== "joining" && !comesBack);
+  const hasCluster = founded !== undefined && founded.phase !== "joining" && founded.phase !== "founding";
+  const asked = nodeConfig(discovered.config, hasCluster && !comesBack);
   if (dataDir !== "memory:") checkDirectory(path.resolve(dataDir), asked);
   const settings = await withOwnCertificates(asked, isServing);
   try {
@@ -50,7 +51,7 @@ export async function readConfig(line: CommandLine, { environment }: World, isSe
   } catch (error) {
     throw startError(error);
   }
-  const ignored = founded === undefined || hasJoined(founded) ? undefined : otherMembers(founded.bootstrap, settings);
+  const ignored = !hasCluster || hasJoined(founded) ? undefined : otherMembers(founded.bootstrap, settings);
   return {
     config,
     settings,

@@ -84,7 +84,7 @@ const ACTING: readonly Setting[] = [
     name: "join",
     kind: "list",
     value: "URLS",
-    help: "Joins the cluster that has a member at one of these peer URLs, or finds moved members there",
+    help: "Joins the cluster that has a member at one of these peer URLs or HOST:PORT addresses, or finds moved members there",
   },
   {
     name: "discovery-srv",

@@ -264,7 +264,9 @@ export class Joiner {
     const peerAddress = options.peer?.advertise ?? "";
     const record = { id, name, peerAddress, clientAddresses: [], incarnation, promotable: !options.staysLearner };
     this.#question = { record, state, replaces: options.replacesLostDisk, lost: [], featureLevel: FEATURE_LEVEL };
-    const others = Object.entries(options.bootstrap ?? {}).flatMap(([other, address]) => (other === name ? [] : [address]));
+    const others = Object.entries(options.bootstrap ?? identity.bootstrap ?? {}).flatMap(([other, address]) =>
+      other === name ? [] : [address],
+    );
     this.#addresses = [...(options.join.length > 0 ? options.join : others), ...(identity.removedFrom ?? [])];
     this.#beganAt = context.environment.clock.now();
     this.#ask();

@@ -27,7 +27,10 @@ export async function recoverMember(
 ): Promise<{ readonly identity: Identity; readonly log: RecoveredLog | undefined }> {
   const { identity: bytes, log } = storage.recovered;
   if (bytes === undefined && log !== undefined) throw lost("identity", "a log is there, and no identity file");
-  const stored = bytes === undefined ? await beginIdentity(storage, options, environment.random) : decodeIdentity(bytes);
+  const stored =
+    bytes === undefined
+      ? await beginIdentity(storage, options, environment.random)
+      : withCorrectedList(decodeIdentity(bytes), options);
   // The others learn the present address when they take this member in.
   const isKnown = stored.phase === "active" || options.peer === undefined;
   const identity = isKnown ? stored : { ...stored, advertised: advertisedBy(options.peer, environment) };
@@ -55,6 +58,15 @@ export async function recoverMember(
     return { identity: active, log: founded };
   }
   return { identity, log: undefined };
+}
+
+/**
+ * Until a member has accepted a proposed cluster, no other member depends on its bootstrap list, so a
+ * typo can still be corrected. The new list is stored with that proposal.
+ */
+function withCorrectedList(identity: Identity, { bootstrap }: NodeOptions): Identity {
+  const isOpen = identity.phase === "founding" && !isAlone(identity.bootstrap) && !isAlone(bootstrap);
+  return isOpen && Object.hasOwn(bootstrap!, identity.name) ? { ...identity, bootstrap } : identity;
 }
 
 function memberNames({ base, configurationEntries }: RecoveredLog): readonly string[] | undefined {
