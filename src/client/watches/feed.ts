@@ -196,6 +196,8 @@ export class WatchFeed {
    */
   wake(member: FeedMember): void {
     member.isBlocked = false;
+    // The reader may have declined entries for a reason of its own, which no longer holds.
+    member.waitsAt = -1;
     this.#serve(member);
   }
 

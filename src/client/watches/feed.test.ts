@@ -1,0 +1,41 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { intervalOf } from "../../core/bytes.ts";
+import { internalsOf } from "../opening/engine-internals.ts";
+import { Replicas } from "../recipes/test/replicas.ts";
+import { FeedMember, type WatchReader } from "./feed-member.ts";
+
+test("a reader that declines events and is woken while its feed rests gets all of them", async (context) => {
+  const sim = await Replicas.open(context);
+  const [engine] = sim.engines;
+  const taken: number[] = [];
+  let isDeclining = true;
+  const reader: WatchReader = {
+    gathers: true,
+    isReady: () => true,
+    take(feed, at) {
+      // After a pass as slow as this, the feed rests.
+      feed.spentMs = 100;
+      if (isDeclining) return at;
+      taken.push(feed.entry(at).revision);
+      return at + 1;
+    },
+    onRegistered() {},
+    onProgress() {},
+    onCompacted: () => assert.fail("compacted"),
+    onEnd() {},
+  };
+  const interval = intervalOf(Buffer.from("k"));
+  const order = { interval, fromRevision: undefined, initial: false, prevKv: false, only: undefined, progressMs: 0 };
+  const member = new FeedMember(internalsOf(engine)!.watches, { ...order, onGap: "throw" }, reader);
+  member.open();
+  await sim.advance(100);
+  const first = await sim.wait(engine.put("k", "1"));
+  const second = await sim.wait(engine.put("k", "2"));
+  await sim.advance(1);
+  member.wake();
+  isDeclining = false;
+  member.wake();
+  await sim.advance(1_000);
+  assert.deepEqual(taken, [first.revision, second.revision]);
+});
