@@ -62,7 +62,9 @@ export class Documents<In, Out> {
       return "issues" in verdict ? undefined : verdict;
     };
     try {
-      const merged = await withUnknownFields(this.#codec.decode(before), this.#codec.decode(encoded.bytes), parse);
+      const document = this.#codec.decode(before);
+      const update = { stored: document, normalized: (await parse(document))?.value, updated: this.#codec.decode(encoded.bytes) };
+      const merged = await withUnknownFields(update, parse);
       if (merged === undefined) return encoded;
       const stored = await this.#readBack(merged);
       if (!("issues" in stored) && isSameDocument(stored.value, encoded.value)) return stored;

@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { after, test } from "node:test";
 import { type } from "arktype";
 import * as v from "valibot";
@@ -83,11 +84,52 @@ test("an update is rejected if the schema leaves open which fields it ignores, o
   await engine.delete("c/a");
   await assertAmbiguous(
     updated({ n: 1, plan: "paid" }, unrepeatable, () => ({ n: 2 })),
-    /not repeatable/,
+    /change the meaning/,
   );
   const union = z.union([z.object({ kind: z.literal("a") }), z.object({ kind: z.literal("b"), size: z.number().optional() })]);
   await assertAmbiguous(
     updated({ kind: "a", size: 7 }, union, () => ({ kind: "b" as const })),
     /change the meaning/,
   );
+});
+
+test("defaults and normalizations do not make untouched elements look changed", async () => {
+  const element = z.object({ name: z.string().trim(), count: z.number().default(1) });
+  const schema = z.object({ list: z.array(element), n: z.number(), id: z.string().default(randomUUID) });
+  const stored = { list: [{ name: " a ", color: "red" }], n: 1, plan: "paid" };
+  assert.deepEqual(await updated(stored, schema, (current) => ({ ...current, n: 2, id: "x" })), {
+    list: [{ name: "a", count: 1, color: "red" }],
+    n: 2,
+    id: "x",
+    plan: "paid",
+  });
+});
+
+test("an update that moves an object with unknown fields to another place is rejected", async () => {
+  const item = z.object({ id: z.number() });
+  const [a, b] = [
+    { id: 1, owner: "ann" },
+    { id: 2, owner: "bob" },
+  ];
+  await engine.delete("c/a");
+  const lists = z.object({ todo: z.array(item), done: z.array(item) });
+  await assertAmbiguous(
+    updated({ todo: [a], done: [] }, lists, ({ todo }) => ({ todo: [], done: todo })),
+    /moved/,
+  );
+  const named = z.record(z.string(), item);
+  await assertAmbiguous(
+    updated({ a }, named, (current) => ({ renamed: current["a"]! })),
+    /moved/,
+  );
+  await assertAmbiguous(
+    updated({ a, b }, named, (current) => ({ a: current["b"]!, b: current["a"]! })),
+    /moved/,
+  );
+  assert.deepEqual(await updated({ a, b }, named, (current) => ({ ...current, copy: current["a"]! })), { a, b, copy: { id: 1 } });
+});
+
+test("removing an element of a long array does not take quadratic time", { timeout: 60_000 }, async () => {
+  const stored = Array.from({ length: 30_000 }, (_, id) => ({ id, x: 1 }));
+  assert.deepEqual(await updated(stored, z.array(z.object({ id: z.number() })), (list) => list.slice(1)), stored.slice(1));
 });

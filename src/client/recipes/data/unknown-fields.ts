@@ -4,6 +4,7 @@
  *
  * All documents here are in their stored form, as the codec decodes them.
  */
+import { inspect } from "node:util";
 import type { ValueIssue } from "../../../errors.ts";
 import { isPlain, isSameDocument } from "./plain-document.ts";
 
@@ -29,13 +30,21 @@ export class AmbiguousUpdate extends Error {
 /** Resolves with the schema's output, or with undefined if the document is invalid. */
 export type Parse = (document: unknown) => Promise<{ readonly value: unknown } | undefined>;
 
-/**
- * Returns `updated` with the unknown fields of `stored`, or undefined if there are none. Throws
- * AmbiguousUpdate.
- */
-export async function withUnknownFields(stored: unknown, updated: unknown, parse: Parse): Promise<object | undefined> {
-  const known = await withoutUnknownFields(stored, updated, parse);
-  return known === stored ? undefined : (merge({ stored, known, updated }, []) as object);
+export interface Update {
+  readonly stored: unknown;
+  /** The schema's output for `stored`. Unless the schema transforms, an update without changes stores this. */
+  readonly normalized: unknown;
+  readonly updated: unknown;
+}
+
+/** Returns `updated` with the unknown fields of `stored`, or undefined if there are none. Throws AmbiguousUpdate. */
+export async function withUnknownFields(update: Update, parse: Parse): Promise<object | undefined> {
+  const known = await withoutUnknownFields(update.stored, update.updated, parse);
+  if (known === update.stored) return undefined;
+  const merger = new Merger();
+  const merged = merger.merge({ ...update, known }, []);
+  merger.checkMoves();
+  return merged as object;
 }
 
 function childOf(parent: unknown, step: string | number): unknown {
@@ -72,69 +81,159 @@ function without(document: unknown, paths: readonly Path[]): unknown {
   return Array.isArray(document) ? kept.map(([, value]) => value) : Object.fromEntries(kept);
 }
 
+/** Compares with `one`, except where `other` differs from it, as a random default does. */
+function agrees(candidate: unknown, one: unknown, other: unknown): boolean {
+  if (isSameDocument(one, other)) return isSameDocument(candidate, one);
+  if (!isPlain(one) || !isPlain(other)) return true;
+  if (!isPlain(candidate)) return false;
+  return Object.keys({ ...one, ...candidate }).every((name) => agrees(candidate[name], one[name], other[name]));
+}
+
 /**
  * A field that is missing from the schema's output was either stripped or consumed by a transform.
  * It was stripped if the output is the same without it.
  */
 async function withoutUnknownFields(stored: unknown, updated: unknown, parse: Parse): Promise<unknown> {
   const output = await parse(stored);
-  const parsesAlike = async (document: unknown): Promise<boolean> => isSameDocument(await parse(document), output);
   const missing = missingFields(stored, [output?.value], [], false);
   if (missing.length === 0) return stored;
+  const again = await parse(stored);
+  const parsesAlike = async (document: unknown): Promise<boolean> => agrees(await parse(document), output, again);
   const stripped = without(stored, missing);
   if (await parsesAlike(stripped)) return stripped;
 
   const suspects = missingFields(stored, [output?.value, updated], [], true);
   if (suspects.length > PROBES_MAX) throw new AmbiguousUpdate([], "the schema transforms too many fields");
-  if (suspects.length > 0 && !(await parsesAlike(stored))) throw new AmbiguousUpdate([], "the schema's output is not repeatable");
   const unknown: Path[] = [];
   for (const path of suspects) if (await parsesAlike(without(stored, [...unknown, path]))) unknown.push(path);
   return without(stored, unknown);
 }
 
-/** One position of the document: as stored, without its unknown fields, and after the update. */
-interface Versions {
-  readonly stored: unknown;
+/** One position of the document. `known` is `stored` without its unknown fields, and the same object if it has none. */
+interface Versions extends Update {
   readonly known: unknown;
-  readonly updated: unknown;
 }
 
-function merge({ stored, known, updated }: Versions, path: Path): unknown {
-  // An update that replaces an object by something else removes all that was inside it.
-  if (stored === known || !isPlain(stored) || !isPlain(updated) || Array.isArray(stored) !== Array.isArray(updated))
-    return updated;
-  if (Array.isArray(stored)) return mergeElements(stored, known as unknown[], updated as unknown as unknown[], path);
-  const unknown = Object.entries(stored).filter(([name]) => !Object.hasOwn(known as object, name));
-  const merged = Object.entries(updated).map(([name, value]) => {
-    const isKnown = Object.hasOwn(known as object, name);
-    return [
-      name,
-      isKnown ? merge({ stored: stored[name], known: childOf(known, name), updated: value }, [...path, name]) : value,
-    ];
-  });
-  return Object.fromEntries([...unknown, ...merged]);
+function versionsAt({ stored, known, normalized }: Versions, step: string | number, updated?: unknown): Versions {
+  return { stored: childOf(stored, step), known: childOf(known, step), normalized: childOf(normalized, step), updated };
 }
 
-/** Elements have no identity but their content, so only unchanged ones can keep their unknown fields. */
-function mergeElements(
-  stored: readonly unknown[],
-  known: readonly unknown[],
-  updated: readonly unknown[],
-  path: Path,
-): unknown[] {
-  if (known.every((element, at) => isSameDocument(element, updated[at]))) return [...stored, ...updated.slice(known.length)];
-  const unmatched = new Set(known.keys());
-  let hasNewElement = false;
-  const merged = updated.map((element) => {
-    const [first, ...others] = [...unmatched].filter((at) => isSameDocument(known[at], element));
-    hasNewElement ||= first === undefined;
-    if (first === undefined) return element;
-    if (others.some((at) => !isSameDocument(stored[at], stored[first])))
-      throw new AmbiguousUpdate(path, "elements of this array differ only in such fields");
-    unmatched.delete(first);
-    return stored[first];
+class Merger {
+  readonly #texts = new Map<unknown, string>();
+  /** The objects with unknown fields that did not stay as and where they were, by their content. */
+  readonly #displaced = new Map<string, Path>();
+  /** The content of the objects that are new at their position. */
+  readonly #arrived = new Set<string>();
+
+  merge(versions: Versions, path: Path): unknown {
+    const { stored, known, updated } = versions;
+    if (this.#formsOf(versions).includes(this.#textOf(updated))) return stored === known ? updated : this.#overlay(versions);
+    if (!isPlain(stored) || !isPlain(updated) || Array.isArray(stored) !== Array.isArray(updated)) {
+      // An update that replaces an object by something else removes all that was inside it.
+      this.#onRemoved(versions, path);
+      this.#onAdded(updated);
+      return updated;
+    }
+    if (Array.isArray(stored)) return this.#mergeElements(versions, path);
+    this.#arrived.add(this.#textOf(updated));
+    if (stored !== known) for (const form of this.#formsOf(versions)) this.#displaced.set(form, path);
+    for (const name of Object.keys(known as object))
+      if (!Object.hasOwn(updated, name)) this.#onRemoved(versionsAt(versions, name), [...path, name]);
+    return withChildren(versions, (child, name) => this.merge(child, [...path, name]));
+  }
+
+  /** Unknown fields belong to a position. If their object now appears at another one, they may belong there instead. */
+  checkMoves(): void {
+    for (const [text, path] of this.#displaced)
+      if (text !== "{}" && this.#arrived.has(text))
+        throw new AmbiguousUpdate(path, "this object has such fields and seems to have moved");
+  }
+
+  /** Adds the unknown fields to a part that the update has not changed. */
+  #overlay(versions: Versions): unknown {
+    const { stored, known, updated } = versions;
+    if (stored === known || !isPlain(updated)) return updated;
+    if (Array.isArray(updated)) return updated.map((element, at) => this.#overlay(versionsAt(versions, at, element)));
+    return withChildren(versions, (child) => this.#overlay(child));
+  }
+
+  /** Elements have no identity but their content, so only unchanged ones can keep their unknown fields. */
+  #mergeElements(versions: Versions, path: Path): unknown[] {
+    const before = (versions.known as unknown[]).map((_, at) => versionsAt(versions, at));
+    const updated = versions.updated as unknown[];
+    const isAppend = before.every((old, at) => this.#formsOf(old).includes(this.#textOf(updated[at])));
+    const byContent = new Map<string, Versions[]>();
+    for (const old of before.toReversed())
+      for (const form of this.#formsOf(old)) (byContent.get(form) ?? byContent.set(form, []).get(form)!).push(old);
+    const mixed = new Set<string>();
+    for (const [form, alike] of byContent)
+      if (new Set(alike.map(({ stored, known }) => stored !== known && this.#textOf(stored))).size > 1) mixed.add(form);
+    const unmatched = new Set(before);
+    let hasNewElement = false;
+    const merged = updated.map((element) => {
+      const text = this.#textOf(element);
+      if (!isAppend && mixed.has(text)) throw new AmbiguousUpdate(path, "elements of this array differ only in such fields");
+      const candidates = byContent.get(text) ?? [];
+      while (candidates.length > 0) {
+        const old = candidates.pop()!;
+        if (unmatched.delete(old)) return this.#overlay({ ...old, updated: element });
+      }
+      hasNewElement = true;
+      this.#onAdded(element);
+      return element;
+    });
+    for (const old of unmatched) {
+      if (hasNewElement && old.stored !== old.known)
+        throw new AmbiguousUpdate(path, "an element of this array that has such fields was changed or replaced");
+      this.#onRemoved(old, path);
+    }
+    return merged;
+  }
+
+  #onRemoved(versions: Versions, path: Path): void {
+    if (versions.stored === versions.known || !isPlain(versions.known)) return;
+    for (const form of this.#formsOf(versions)) this.#displaced.set(form, path);
+    for (const name of Object.keys(versions.known)) this.#onRemoved(versionsAt(versions, name), [...path, name]);
+  }
+
+  #onAdded(value: unknown): void {
+    if (!isPlain(value)) return;
+    this.#arrived.add(this.#textOf(value));
+    for (const child of Object.values(value)) this.#onAdded(child);
+  }
+
+  /** Returns the texts that an unchanged part can have after the update. */
+  #formsOf({ known, normalized }: Versions): readonly string[] {
+    return [...new Set([known, normalized ?? known].map((value) => this.#textOf(value)))];
+  }
+
+  /** Returns a text that is equal for equal documents. */
+  #textOf(value: unknown): string {
+    if (typeof value === "string") return JSON.stringify(value);
+    if (typeof value !== "object" || value === null) return `${typeof value} ${String(value)}`;
+    let text = this.#texts.get(value);
+    if (text !== undefined) return text;
+    if (Array.isArray(value)) text = `[${value.map((element) => this.#textOf(element)).join()}]`;
+    else if (!isPlain(value)) text = inspect(value, { depth: null, maxArrayLength: null, maxStringLength: null, sorted: true });
+    else {
+      const names = Object.keys(value).filter((name) => value[name] !== undefined);
+      text = `{${names
+        .toSorted()
+        .map((name) => `${JSON.stringify(name)}:${this.#textOf(value[name])}`)
+        .join()}}`;
+    }
+    this.#texts.set(value, text);
+    return text;
+  }
+}
+
+/** Returns the updated object with the unknown fields of the stored one, and each of its own fields mapped. */
+function withChildren(versions: Versions, map: (child: Versions, name: string) => unknown): object {
+  const isKnown = (name: string): boolean => Object.hasOwn(versions.known as object, name);
+  const unknown = Object.entries(versions.stored as object).filter(([name]) => !isKnown(name));
+  const own = Object.entries(versions.updated as object).map(([name, value]) => {
+    const child = versionsAt(versions, name, value);
+    return [name, map(isKnown(name) ? child : { ...child, stored: undefined }, name)];
   });
-  if (hasNewElement && [...unmatched].some((at) => stored[at] !== known[at]))
-    throw new AmbiguousUpdate(path, "an element of this array that has such fields was changed or replaced");
-  return merged;
+  return Object.fromEntries([...unknown, ...own]);
 }
