@@ -10,7 +10,7 @@ import { callBack } from "../failures.ts";
 import type { RecipeHost } from "../scope.ts";
 import type { JobTurn } from "./job-turn.ts";
 import { TickRecord, type ScheduleOrigin } from "./tick-record.ts";
-import { lastTickIn, type NextTick } from "./ticks.ts";
+import { lastTickIn, ticksOf, type NextTick, type Timetable } from "./ticks.ts";
 
 /** Timers notice neither a wall clock that is set nor a suspension. So it is read this often. */
 const WALL_LOOK_MS = 1_000;
@@ -49,14 +49,36 @@ export class ScheduleTurn {
     try {
       await this.#record.open();
       while (!this.#turn.isOver()) {
-        const { claimed, confirmed } = this.#record.marks;
-        if (confirmed < claimed) await this.#reportUnconfirmed();
-        else if (this.#record.isDirty) await this.#record.write(this.#record.marks);
+        const {
+          marks: { claimed, confirmed },
+          otherTimetable,
+          isRestored,
+        } = this.#record;
+        if (otherTimetable !== undefined) await this.#replaceTimetable(otherTimetable);
+        else if (confirmed < claimed || isRestored) await this.#reportUnconfirmed();
         else await this.#tickAfter(claimed);
       }
     } catch (error) {
       if (!this.#turn.isOver()) throw error;
     }
+  }
+
+  /**
+   * This replica's timetable starts now. Running one of its earlier ticks would repeat the work that
+   * the old timetable did at another time, unless both have that tick.
+   */
+  async #replaceTimetable(old: Timetable): Promise<void> {
+    const { nextTick, since } = this.#plan;
+    const { claimed, confirmed } = this.#record.marks;
+    const nextOld = ticksOrNone(old);
+    const now = Math.max(claimed, Math.floor(this.#clock.wallNow()));
+    const latest = nextTick(claimed) <= now ? lastTickIn(nextTick, claimed, now) : undefined;
+    const start = latest !== undefined && nextOld(latest - 1) === latest ? latest - 1 : now;
+    this.#skipAll({ after: confirmed, until: claimed }, "unconfirmed", nextOld);
+    this.#skipAll({ after: claimed, until: start }, "missed", (after) =>
+      Math.min(nextOld(after), nextTick(Math.max(after, since))),
+    );
+    await this.#record.write({ claimed: start, confirmed: start });
   }
 
   async #reportUnconfirmed(): Promise<void> {
@@ -111,9 +133,12 @@ export class ScheduleTurn {
     if (onSkipped !== undefined) callBack(() => onSkipped({ scheduledAt: dateOf(tick), reason, ...more }), this.#turn.report);
   }
 
-  #skipAll({ after, until }: { readonly after: number; readonly until: number }, reason: SkippedTick["reason"]): void {
-    const { nextTick, onSkipped } = this.#plan;
-    if (onSkipped === undefined) return;
+  #skipAll(
+    { after, until }: { readonly after: number; readonly until: number },
+    reason: SkippedTick["reason"],
+    nextTick = this.#plan.nextTick,
+  ): void {
+    if (this.#plan.onSkipped === undefined) return;
     let tick = nextTick(after);
     for (let count = 0; tick <= until && count < REPORTED_TICKS_MAX; count++, tick = nextTick(tick)) this.#skip(tick, reason);
     if (tick <= until) this.#skip(tick, reason, { through: dateOf(lastTickIn(nextTick, after, until)) });
@@ -132,5 +157,14 @@ export class ScheduleTurn {
       }
       await this.#turn.ending.sleep(this.#clock, Math.min(WALL_LOOK_MS, tick - now));
     }
+  }
+}
+
+/** The record may have a timetable that this version cannot read. */
+function ticksOrNone(timetable: Timetable): NextTick {
+  try {
+    return ticksOf(timetable);
+  } catch {
+    return () => Number.POSITIVE_INFINITY;
   }
 }

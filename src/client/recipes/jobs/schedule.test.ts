@@ -187,3 +187,25 @@ test("runs that hang past heldMsMax remove no replica from the schedule", async 
   assert.equal(told.filter((line) => line.includes("heldMsMax")).length, 7);
   assert.equal(jobs[0]!.state, "stopping");
 });
+
+test("a change of the timetable runs a tick that both have, and reports the other ticks that were due", async (context) => {
+  for (const [cron, expected] of [
+    ["0 3,15 * * *", ["03-01T03:00:00 missed", "03-02T03:00:00 ran"]],
+    ["0 4 * * *", ["03-01T03:00:00 missed", "03-01T04:00:00 missed", "03-02T03:00:00 missed"]],
+  ] as const) {
+    const { sim, jobs } = await begin(context, NIGHTLY);
+    const told: string[] = [];
+    const tell = (at: Date, what: string): number => told.push(`${at.toISOString().slice(5, 19)} ${what}`);
+    await sim.wait(Promise.all(jobs.slice(1).map((job) => job.close())));
+    // The replica with the new timetable has waited for a day when it takes over.
+    const options: ScheduleOptions = { cron, onSkipped: ({ scheduledAt, reason }) => tell(scheduledAt, reason) };
+    sim.engines[1].schedule("job", options, ({ scheduledAt }) => tell(scheduledAt, "ran"));
+    sim.crash(sim.node("n1"));
+    sim.setWallClocks("2025-03-02T03:00:20Z");
+    await sim.advance(15_000);
+    assert.deepEqual(
+      told.filter((line) => !line.startsWith("03-01T15")),
+      expected,
+    );
+  }
+});

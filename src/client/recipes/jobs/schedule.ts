@@ -62,7 +62,7 @@ function planOf(options: ScheduleOptions, work: SchedulePlan["work"], host: Reci
   const { cron, everyMs, timeZone = "UTC" } = options;
   return {
     nextTick,
-    timetable: cron === undefined ? `every ${everyMs} ms` : `${cron.trim().replaceAll(/\s+/g, " ")} in ${timeZone}`,
+    timetable: cron === undefined ? { everyMs } : { cron: cron.trim().replaceAll(/\s+/g, " "), timeZone },
     since: Math.floor(host.clock.wallNow()),
     clusterId: host.clusterId(),
     runsAllMissed: missed === "all",

@@ -8,6 +8,7 @@ import type { KeyValue } from "../../kv.ts";
 import { isOutage, OUTAGE_PAUSE_MS } from "../failures.ts";
 import type { RecipeHost } from "../scope.ts";
 import type { JobTurn } from "./job-turn.ts";
+import type { Timetable } from "./ticks.ts";
 
 /** Both are instants, and confirmed <= claimed. */
 export interface TickMarks {
@@ -19,8 +20,7 @@ export interface TickMarks {
 
 /** What this replica knows about its schedule before it has read the record. */
 export interface ScheduleOrigin {
-  /** The expression and zone, or the interval. */
-  readonly timetable: string;
+  readonly timetable: Timetable;
   /** The instant of the call of schedule(). */
   readonly since: number;
   /** The cluster at that instant, or "" if it was unknown. */
@@ -28,13 +28,15 @@ export interface ScheduleOrigin {
 }
 
 interface StoredRecord extends TickMarks {
-  readonly timetable?: string;
+  readonly timetable?: Timetable;
   readonly cluster?: string;
 }
 
 export class TickRecord {
-  /** True while `marks` has been adjusted to another timetable or cluster, and not yet written. */
-  isDirty = false;
+  /** The timetable of the stored record, while it is not this replica's. */
+  otherTimetable: Timetable | undefined;
+  /** True while the stored record is that of another cluster. */
+  isRestored = false;
   readonly #turn: JobTurn;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
@@ -96,7 +98,8 @@ export class TickRecord {
     if (result.succeeded) {
       this.#marks = marks;
       this.#modRevision = result.revision;
-      this.isDirty = false;
+      this.otherTimetable = undefined;
+      this.isRestored = false;
       return true;
     }
     const [found] = result.results;
@@ -106,15 +109,11 @@ export class TickRecord {
     return found?.text() === value;
   }
 
-  #adopt({ timetable = this.#origin.timetable, cluster = this.#host.clusterId(), ...marks }: StoredRecord): void {
-    // A changed timetable starts at its deployment. Its earlier ticks were never due.
-    const isChanged = timetable !== this.#origin.timetable;
-    const start = isChanged ? this.#origin.since : 0;
-    // The record is from a backup. Any tick since then may have run in the old cluster.
-    const isRestored = cluster !== this.#host.clusterId();
-    const doubtful = isRestored ? Math.floor(this.#host.clock.wallNow()) : 0;
-    this.#marks = { claimed: Math.max(marks.claimed, start, doubtful), confirmed: Math.max(marks.confirmed, start) };
-    this.isDirty = isChanged || isRestored;
+  #adopt({ claimed, confirmed, timetable = {}, cluster }: StoredRecord): void {
+    this.otherTimetable = JSON.stringify(timetable) === JSON.stringify(this.#origin.timetable) ? undefined : timetable;
+    this.isRestored = cluster !== this.#host.clusterId();
+    // After a restore, any tick since the backup may have run in the old cluster.
+    this.#marks = { claimed: this.isRestored ? Math.max(claimed, Math.floor(this.#host.clock.wallNow())) : claimed, confirmed };
   }
 }
 

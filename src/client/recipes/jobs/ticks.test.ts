@@ -22,7 +22,7 @@ test("a local time that summer time skips runs at the change", () => {
 test("a local time that summer time doubles runs once", () => {
   assert.equal(three({ cron: "30 2 * * *", timeZone }, "2025-10-25T00:00Z"), "25T00:30 26T00:30 27T01:30");
   assert.equal(three({ cron: "30 2,14 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T13:30 27T01:30");
-  assert.equal(three({ cron: "*/30 2 * * *", timeZone }, "2025-10-25T23:00Z"), "26T00:00 26T00:30 27T01:00");
+  assert.equal(three({ cron: "0,30 2 * * *", timeZone }, "2025-10-25T23:00Z"), "26T00:00 26T00:30 27T01:00");
   assert.equal(three({ cron: "30 1 * * *", timeZone: "America/New_York" }, "2025-11-01T00:00Z"), "01T05:30 02T05:30 03T06:30");
 });
 
@@ -51,6 +51,7 @@ test("hourly and faster jobs keep their pace across both DST transitions", () =>
       }
     }
   }
+  assert.equal(three({ cron: "*/30 2-6 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T01:00 26T01:30");
   assert.equal(three({ cron: "30 0-6 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T01:30 26T02:30");
 });
 

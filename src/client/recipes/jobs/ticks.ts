@@ -5,8 +5,8 @@
  * instants, with these rules for daylight saving time:
  *
  * * A local time that is skipped runs at the transition.
- * * A local time that is repeated runs once, unless the expression also matches the hours before and
- *   after it. Such a job is periodic, and keeps its pace.
+ * * A local time that is repeated runs once, unless the minute field has a wildcard or a step, or the
+ *   hours before and after it match too. Such a job is periodic, and keeps its pace.
  */
 import type { Cron, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../../errors.ts";
@@ -29,8 +29,10 @@ export type NextTick = (after: number) => number;
 /** Returns how many milliseconds a zone's clocks are ahead of UTC at an instant. */
 type OffsetAt = (instant: number) => number;
 
+export type Timetable = Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">;
+
 /** Throws INVALID_ARGUMENT. */
-export function ticksOf({ cron, everyMs, timeZone }: Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">): NextTick {
+export function ticksOf({ cron, everyMs, timeZone }: Timetable): NextTick {
   if (cron !== undefined && everyMs === undefined) return cronTicks(cron, timeZone);
   if (cron !== undefined || everyMs === undefined) throw invalidArgument("options", "a schedule has either cron or everyMs");
   if (timeZone !== undefined) throw invalidArgument("timeZone", "it applies to cron, not to everyMs");
@@ -78,7 +80,7 @@ function cronTicks(expression: string, timeZone: string | undefined): NextTick {
 /** A local time is written as the instant at which a clock in UTC shows it. */
 interface LocalTimes {
   readonly nextLocal: NextTick;
-  /** Returns whether the expression matches the hours before and after this time. */
+  /** Returns whether the job runs at least hourly around this time. */
   readonly isPeriodicAt: (local: number) => boolean;
 }
 
@@ -92,9 +94,11 @@ function localTimesOf(expression: string): LocalTimes {
     if (cron.getOnce() !== null) throw new Error("it is a date");
     if (cron.nextRun(dateOf(0)) === null) throw new Error("no day matches it");
     const { hour } = new croner.CronPattern(expression, undefined, syntax);
+    const hasPeriodicMinutes = /[*/]/.test(expression.trim().split(/\s+/).at(-5) ?? "");
     return {
       nextLocal: (after) => cron.nextRun(dateOf(after))?.getTime() ?? Number.POSITIVE_INFINITY,
-      isPeriodicAt: (local) => [-HOUR_MS, HOUR_MS].every((step) => hour[dateOf(local + step).getUTCHours()] === 1),
+      isPeriodicAt: (local) =>
+        hasPeriodicMinutes || [-HOUR_MS, HOUR_MS].every((step) => hour[dateOf(local + step).getUTCHours()] === 1),
     };
   } catch (error) {
     throw invalidArgument("cron", `${describeValue(expression)} is no expression like "0 3 * * *": ${messageOf(error)}`);
