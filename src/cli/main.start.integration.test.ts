@@ -53,7 +53,7 @@ async function start(context: TestContext, command: string, args: readonly strin
     });
   });
   const [, address = ""] = /clients(?: +|":")http:\/\/([^\s"]+)/.exec(said) ?? [];
-  assert.match(said, /try:\n {2}node dist\/cli\/main\.js put /, said);
+  assert.match(said, /try, in another terminal:\n {2}node dist\/cli\/main\.js put /, said);
   return { pid, address, ended };
 }
 

@@ -56,10 +56,12 @@ test("the README's commands work as written in a fresh clone", { skip, timeout: 
   async function checkStart(command: string): Promise<void> {
     const started = typeAtTerminal(command);
     await started.said(/Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/);
-    const [, put = "", watch = "", curl = ""] = await started.said(/try:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/);
+    const [, put = "", get = "", curl = ""] = await started.said(
+      /try, in another terminal:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/,
+    );
     await finish(put);
+    assert.equal(await finish(get), "greeting\nhello\n");
     assert.equal((await finish(curl)).trimEnd(), "hello");
-    assert.equal(await finish(`${watch} --rev 1 --count 1`), "PUT\ngreeting\nhello\n");
     started.child.stdin?.write("\u0003");
     await started.said(/info +closed/);
     await started.ended;

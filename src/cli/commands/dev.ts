@@ -29,7 +29,7 @@ interface DevNode {
 export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => ({
   spec: {
     name: "dev",
-    summary: "Runs a whole cluster in this process, with a prompt for commands. Its data are deleted when it ends.",
+    summary: "Runs a whole cluster in this process, with a prompt for commands. Its data is deleted on exit.",
     words: [],
     options: [
       { name: "nodes", kind: "number", help: "Runs this many members. Default: 3" },
@@ -82,6 +82,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
       world.say(
         `${count === 1 ? "one node" : `${count} nodes`}: ${nodes.map(({ name, client }) => `${name} at ${client}`).join(", ")}`,
       );
+      world.say(`in another terminal: export D_ENGINE_ENDPOINTS=${nodes.map(({ client }) => client).join(",")}`);
       world.say('try: put greeting hello; get greeting; status; stop n1; nodes; exit ("help" lists all)');
       await prompt({ nodes, start, stop, commands: all() }, world);
       return EXIT.done;
@@ -106,9 +107,9 @@ async function choosePorts(first: number | undefined, count: number, world: Worl
   if (first !== undefined)
     throw new ExitError(
       EXIT.refused,
-      `cannot listen on 127.0.0.1:${busy}: choose a --port that starts ${count} free ports, or --port 0 for random ones`,
+      `cannot listen on 127.0.0.1:${busy}: the cluster needs ${count} consecutive free ports; choose another --port, or --port 0 for random ones`,
     );
-  world.say(`port ${busy} is in use, so the cluster listens on random ports; other terminals need --endpoints`);
+  world.say(`port ${busy} is in use, so the cluster listens on random ports`);
   return freePorts(count);
 }
 
@@ -163,7 +164,8 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
     if (node === undefined) throw usageError(`${first} needs one of ${dev.nodes.map(({ name }) => name).join(", ")}`);
     if ((first === "start") === (node.running !== undefined))
       throw usageError(`${node.name} ${first === "start" ? "runs already" : "is stopped already"}`);
-    return first === "start" ? dev.start(node) : dev.stop(node);
+    await (first === "start" ? dev.start(node) : dev.stop(node));
+    return world.say(`${node.name} ${first === "start" ? "started" : "stopped"}; "nodes" shows the leader`);
   }
   const known = dev.commands.filter(
     ({ spec }) => !["dev", "serve", "start", "completion", "config print", "config check"].includes(spec.name),

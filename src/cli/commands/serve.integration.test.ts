@@ -25,19 +25,22 @@ test(
   "the first lines name the version, the data directory, its sync time and the listeners, and suggest three commands that work",
   { timeout: 60_000 },
   async (context) => {
-    const { program, address, directory } = await startServer(context, ["--name", "n1", "--log-format", "text"]);
+    const { program, directory } = await startServer(context, ["--name", "n1", "--log-format", "text"]);
     const data = path.join(directory, "data");
     assert.match(
       program.stderr,
       /^.*info +opened[^\n]*\nd-engine \d+\.\d+\.\d+, with etcd's API of version 3\.\d+\.\d+: member n1 \([0-9a-f]{16}\) of cluster [0-9a-f]{16}\n/,
     );
     assert.ok(program.stderr.includes(`  data     ${data} (a small write is synced in `), program.stderr);
-    assert.match(program.stderr, /\(a small write is synced in [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ntry:\n/);
+    assert.match(
+      program.stderr,
+      /\(a small write is synced in [\d.]+ ms\)\n  clients  http:\/\/127\.0\.0\.1:\d+\ntry, in another terminal:\n/,
+    );
     assert.equal(program.stdout, "", "only results are written to standard output, and a server has none");
-    const tries = /try:\n {2}(.*)\n {2}(.*)\n {2}(.*)\n/.exec(program.stderr)?.slice(1) ?? [];
-    const [put = "", watch = "", curl = ""] = tries.map((line) => line.replace(/^node \S+main\.js /, ""));
+    const tries = /try, in another terminal:\n {2}(.*)\n {2}(.*)\n {2}(.*)\n/.exec(program.stderr)?.slice(1) ?? [];
+    const [put = "", get = "", curl = ""] = tries.map((line) => line.replace(/^node \S+main\.js /, ""));
     assert.equal((await run(put.split(" "))).code, EXIT.done);
-    assert.deepEqual(watch.split(" "), ["watch", "--endpoints", address, "--all"]);
+    assert.equal((await run(get.split(" "))).stdout, "greeting\nhello\n");
     const [, url = ""] = /^curl (\S+)$/.exec(curl) ?? [];
     assert.match(await (await fetch(url)).text(), /hello/);
     assert.deepEqual(
@@ -416,7 +419,7 @@ test(
       EXIT.unavailable,
       "the client does not trust an unknown authority",
     );
-    const tries = /try:\n {2}\S+ \S+ put (--endpoints https:\/\/\S+ --cacert \S+)/.exec(program.stderr);
+    const tries = /try, in another terminal:\n {2}\S+ \S+ put (--endpoints https:\/\/\S+ --cacert \S+)/.exec(program.stderr);
     assert.ok(tries !== null, program.stderr);
   },
 );

@@ -25,6 +25,7 @@ export interface Discovered {
 
 /** The member to which a data directory belongs, and the list with which it was founded. */
 export interface Founded {
+  readonly phase: string;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
 }
@@ -41,7 +42,7 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
   if (settings.text("initial-cluster") !== undefined)
     throw usageError("initial-cluster and discovery-srv are given: give only one of them");
   const scheme = settings.list("listen-peer-urls")?.some((url) => url.startsWith("https")) === true ? "https" : "http";
-  if (founded !== undefined) {
+  if (founded !== undefined && founded.phase !== "founding") {
     const { name, bootstrap } = founded;
     const address = bootstrap?.[name];
     const advertised = address === undefined ? {} : { "initial-advertise-peer-urls": [`${scheme}://${address}`] };

@@ -59,7 +59,7 @@ export function greet(world: World, log: ServerLog, greeting: Greeting): void {
       ...(members === undefined ? [] : [`  members  ${members}`]),
       ...(metrics.length === 0 ? [] : [`  metrics  ${metrics.join(", ")}`]),
       ...(settings.engine.unsafeNoFsync === true ? ["  WRITES ARE NOT SYNCED: a power cut loses acknowledged writes"] : []),
-      "try:",
+      "try, in another terminal:",
       ...commandsToTry(world, clients, settings).map((command) => `  ${command}`),
     ].join("\n"),
   );
@@ -90,7 +90,7 @@ function commandsToTry(world: World, clients: readonly string[], { serve, ownCer
   const program = programName(world);
   return [
     `${program} put${endpoints}${secrets} greeting hello`,
-    `${program} watch${endpoints}${secrets} --all`,
+    `${program} get${endpoints}${secrets} greeting`,
     socket === undefined
       ? `curl${secrets} ${url}/kv/greeting`
       : `curl${secrets} --unix-socket ${socket} ${hasTls ? "https" : "http"}://localhost/kv/greeting`,

@@ -124,7 +124,9 @@ export function checkIdentity(
   const message =
     own === undefined
       ? "the data directory holds a cluster of one; a `bootstrap` list cannot change who is in it"
-      : "the data directory belongs to another cluster: its founding list differs from `bootstrap`; open it with its own list or with none, or choose another directory";
+      : identity.phase === "founding"
+        ? "the data directory was created to bootstrap a cluster with other members, which has not formed yet: to start without them, empty the directory"
+        : "the data directory belongs to another cluster: its founding list differs from `bootstrap`; open it with its own list or with none, or choose another directory";
   throw new EngineError("INCOMPATIBLE", message, {
     what: "founding list",
     found: own === undefined ? "none" : foundingText(own),
