@@ -141,24 +141,37 @@ function buildStamp() {
   return hash.digest("hex");
 }
 
+/**
+ * tsc skips a source that is older than its last build. That misses one that was saved during that
+ * build, or moved into place afterwards.
+ */
+function hasBackdatedSource({ startedMs, endedMs }) {
+  return outputs.some(({ sources, output }) =>
+    [...filesUnder(path.join(root, sources))].some((file) => {
+      const { ctimeMs, mtimeMs } = statSync(file);
+      return ctimeMs > startedMs && mtimeMs <= endedMs && !file.startsWith(path.join(root, output));
+    }),
+  );
+}
+
 /** Compiles and bundles, unless nothing has changed. Returns whether that succeeded. Errors go to standard error. */
 export async function build() {
-  if (readJson(STAMP_FILE) === buildStamp()) return true;
+  const last = readJson(STAMP_FILE) ?? {};
+  const force = hasBackdatedSource(last) ? ["--force"] : [];
+  if (force.length === 0 && last.stamp === buildStamp()) return true;
   const startedMs = Date.now();
   removeStale();
-  const tsc = [path.join(root, "node_modules/typescript/bin/tsc"), "-b", ...projects];
-  if (!(await step("Compiling", () => problemOf(process.execPath, tsc)))) return false;
-  if (!(await step("Bundling", () => bundle(root)))) return false;
-  // A source that was saved during the build may be missing from its output.
-  const isEdited = (file) => !file.includes(`${path.sep}dist${path.sep}`, root.length) && statSync(file).mtimeMs >= startedMs;
-  if (outputs.some(({ sources }) => [...filesUnder(path.join(root, sources))].some(isEdited))) return true;
+  const tsc = [path.join(root, "node_modules/typescript/bin/tsc"), "-b", ...force, ...projects];
+  const isBuilt =
+    (await step("Compiling", () => problemOf(process.execPath, tsc))) && (await step("Bundling", () => bundle(root)));
   mkdirSync(path.dirname(STAMP_FILE), { recursive: true });
-  writeFileSync(STAMP_FILE, JSON.stringify(buildStamp()));
-  return true;
+  writeFileSync(STAMP_FILE, JSON.stringify({ stamp: isBuilt ? buildStamp() : undefined, startedMs, endedMs: Date.now() }));
+  return isBuilt;
 }
 
 /** npm passes SIGTERM only to the shell of a script. Debian's shell then ends, and passes nothing on. */
-function onParentGone(stop) {
+export function onNpmGone(stop) {
+  if (process.env.npm_lifecycle_event === undefined) return;
   const parent = process.ppid;
   const timer = setInterval(() => {
     if (process.ppid === parent) return;
@@ -177,7 +190,7 @@ export function runNode(file, args) {
   // get it twice.
   process.on("SIGINT", () => process.stdin.isTTY || child.kill("SIGINT"));
   for (const signal of ["SIGTERM", "SIGHUP"]) process.on(signal, () => child.kill(signal));
-  if (process.env.npm_lifecycle_event !== undefined) onParentGone(() => child.kill("SIGTERM"));
+  onNpmGone(() => child.kill("SIGTERM"));
   return new Promise((resolve) => {
     child.on("error", (error) => {
       say(String(error));

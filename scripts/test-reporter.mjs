@@ -9,7 +9,9 @@ const SUMMARY_LINE = /^\w+ [\d.]+$/;
 /** Returns the test's own error, without the wrapper that node:test adds. */
 function describe(error) {
   const inner = error?.code === "ERR_TEST_FAILURE" && error.cause !== undefined ? error.cause : error;
-  return String(inner?.stack ?? inner);
+  const text = String(inner?.stack ?? inner);
+  // fast-check puts the failed assertion there.
+  return inner?.cause === undefined ? text : `${text}\nCaused by: ${String(inner.cause?.stack ?? inner.cause)}`;
 }
 
 export default async function* report(events) {

@@ -6,13 +6,13 @@ import { availableParallelism, tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { parseArgs } from "node:util";
-import { root } from "./prepare.mjs";
+import { onNpmGone, root } from "./prepare.mjs";
 import { MARKER } from "./test-reporter.mjs";
 import { TIERS, peerEnvironment, testFiles } from "./tiers.mjs";
 
 const USAGE = `usage: npm test -- [WORD...] [OPTIONS]     likewise test:integration, test:simulation, test:interop and test:all
 
-  WORD             Runs only the files whose path contains one of the words.
+  WORD             Runs only the files whose path contains one of the words, in the order of the words.
   --name TEXT      Runs only the top-level tests whose name contains the text.
   --verbose        Prints every test, with its duration and diagnostics.
   --seconds N      Stops after this time. Files that have not finished are listed, and do not fail.
@@ -179,7 +179,7 @@ async function runTier(tier, files, options) {
 function parse(args) {
   try {
     const [text, flag] = [{ type: "string" }, { type: "boolean" }];
-    const options = { name: text, verbose: flag, seconds: text, "no-install": flag };
+    const options = { help: flag, name: text, verbose: flag, seconds: text, "no-install": flag };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
     if (Number.isNaN(seconds)) throw new Error(`--seconds needs a number, not "${values.seconds}"`);
@@ -194,9 +194,18 @@ function parse(args) {
 export async function test(tiers, args) {
   const options = parse(args);
   if (options === undefined) return 2;
+  if (options.help === true) {
+    process.stdout.write(USAGE);
+    return 0;
+  }
   // The files run in their own process groups, which Ctrl-C does not reach.
   process.on("exit", () => cleanups.forEach((cleanup) => cleanup()));
-  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(130));
+  const interrupt = () => {
+    process.stdout.write("\nInterrupted\n");
+    process.exit(130);
+  };
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, interrupt);
+  onNpmGone(interrupt);
   const matching = testFiles(options.words);
   const results = [];
   const failOutsideTests = (what, rerun) => results.push({ passed: 0, skipped: [], failures: [{ what, rerun }] });
@@ -210,8 +219,11 @@ export async function test(tiers, args) {
     results.push(...(await runTier(tier, files, { ...options, environment: tier === "interop" ? peerEnvironment() : {} })));
   }
   const isEmpty = results.every(({ passed, skipped, failures }) => passed + skipped.length + failures.length === 0);
-  if (isEmpty && performance.now() < options.deadlineMs)
-    failOutsideTests(`no test in ${tiers.join(", ")} matches`, ["npm run test:all --", ...args.map(quote)].join(" "));
+  if (isEmpty && performance.now() < options.deadlineMs) {
+    const others = new Set(matching.filter(({ tier }) => !tiers.includes(tier)).map(({ tier }) => TIERS[tier].command));
+    print(`No test matches.${others.size === 0 ? "" : ` Other tiers have matching files: ${[...others].join(", ")}`}`);
+    return 1;
+  }
   const failures = results.flatMap((result) => result.failures);
   for (const { what, rerun } of failures) print(`\nFailed: ${what}\n  Run: ${rerun}`);
   print(countsOf(results));
