@@ -64,7 +64,7 @@ test(
     const directory = toolsOrSkip(t);
     if (directory === undefined) return;
     write(directory, {
-      "engine.integration.test.js": `
+      "engine.test.js": `
       const { mkdtempSync, rmSync } = require("node:fs");
       const { tmpdir } = require("node:os");
       const { join } = require("node:path");
@@ -119,7 +119,7 @@ test(
       });`,
     });
     assert.match(
-      runNode(directory, "node_modules/jest/bin/jest.js", "engine.integration.test.js"),
+      runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"),
       /^Tests: +6 passed, 6 total$/m,
     );
   },

@@ -1,5 +1,5 @@
 /**
- * This program runs a node for upgrade.integration.test.ts. It imports the engine by its path, so that
+ * This program runs a node for upgrade.interop.test.ts. It imports the engine by its path, so that
  * the test can build it from other sources, as the earlier or the next version.
  *
  * node upgrade-process.js OPTIONS
