@@ -7,7 +7,7 @@ import { install, runNode, write } from "./test/toolchain.ts";
 /** The tools are installed in this directory. */
 let installed: string | undefined;
 before(() => {
-  installed = install(["jest@30.5.2", "typescript@5.7.2", "@types/node@20.19.43"]);
+  installed = install(["jest@30.5.2", "vitest@4.1.12", "typescript@5.7.2", "@types/node@20.19.43"]);
 });
 
 function toolsOrSkip(t: TestContext): string | undefined {
@@ -118,9 +118,40 @@ test(
         expect([typeof RaftNode.open, typeof createMemoryStorage]).toEqual(["function", "function"]);
       });`,
     });
-    assert.match(
-      runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"),
-      /^Tests: +6 passed, 6 total$/m,
-    );
+    assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);
   },
 );
+
+/** The body of a test, in the syntax that Jest, Vitest and node:test share. */
+const UNDER_FAKE_TIMERS = `
+  for (const time of ["virtual", "real"]) {
+    const cluster = await createTestCluster({ seed: 1, nodes: time === "real" ? 1 : 3, time });
+    const engine = await cluster.leader();
+    const flags = await engine.view({ prefix: "flags/" });
+    await flags.at((await engine.put("flags/a", "on", { ttlMs: 500 })).revision);
+    assert.equal(await engine.withLock("l", () => flags.size), 1);
+    while (flags.size > 0) await cluster.clock.advance(200);
+    await cluster.close();
+  }`;
+
+test("a test cluster works under the fake timers of Jest, Vitest and node:test", { timeout: 600_000 }, (t) => {
+  const directory = toolsOrSkip(t);
+  if (directory === undefined) return;
+  const imports = 'import assert from "node:assert"; import { createTestCluster } from "d-engine/testing";';
+  write(directory, {
+    "fake-jest.test.js": `
+      jest.useFakeTimers();
+      const assert = require("node:assert");
+      const { createTestCluster } = require("d-engine/testing");
+      test("cluster", async () => { ${UNDER_FAKE_TIMERS} }, 120000);`,
+    "fake-vitest.test.mjs": `${imports} import { test, vi } from "vitest";
+      test("cluster", async () => { vi.useFakeTimers(); ${UNDER_FAKE_TIMERS} }, 120000);`,
+    "fake-node.mjs": `${imports} import { mock } from "node:test";
+      mock.timers.enable({ apis: ["setTimeout", "setInterval", "setImmediate", "Date"] });
+      ${UNDER_FAKE_TIMERS}
+      console.log("done");`,
+  });
+  assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "fake-jest"), /^Tests: +1 passed, 1 total$/m);
+  assert.match(runNode(directory, "node_modules/vitest/vitest.mjs", "run", "--no-color", "fake-vitest"), /Tests +1 passed/);
+  assert.match(runNode(directory, "fake-node.mjs"), /^done$/m);
+});

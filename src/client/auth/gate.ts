@@ -270,7 +270,7 @@ export class Gate {
   }
 
   #noteChange(): void {
-    if (!this.#hasChanged) queueMicrotask(() => this.settle());
+    if (!this.#hasChanged) void Promise.resolve().then(() => this.settle());
     this.#hasChanged = true;
   }
 

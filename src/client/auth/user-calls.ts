@@ -84,7 +84,7 @@ export class UserCalls extends CallSender implements WatchRights {
     if (excess === undefined) return this.#calls.wrote(waiter, this.caller);
     batch.removeLast();
     // No waiter expects its answer before wrote() has returned.
-    queueMicrotask(() => waiter.reject(limitError(excess)));
+    void Promise.resolve().then(() => waiter.reject(limitError(excess)));
   }
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {

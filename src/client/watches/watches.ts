@@ -236,7 +236,7 @@ export class LocalWatches {
     if (this.#isRunning) return;
     this.#isRunning = true;
     // Messages that have arrived together are sent together.
-    queueMicrotask(() => {
+    void Promise.resolve().then(() => {
       this.#serve(FIRST_BYTES);
       // Two ticks must pass. The calls that the application makes now leave with the next one, and
       // must not wait for thousands of readers.

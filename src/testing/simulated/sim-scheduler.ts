@@ -9,6 +9,8 @@
  * Node runs all microtasks between two callbacks of setImmediate, and the scheduler uses this. It
  * costs a quarter of a microsecond per event, and the real event loop can run after each batch.
  */
+// Test runners replace the global with a fake, under which no event would ever run.
+import { setImmediate } from "node:timers";
 
 /** A queued event. */
 export interface SimEvent {

@@ -4,6 +4,9 @@
  * next event when nothing can. It also stands still while nobody waits. With "real" time, each
  * event runs when the wall clock has reached its time.
  */
+// Not the globals, which a test runner may have replaced with fakes.
+import { performance } from "node:perf_hooks";
+import { setTimeout } from "node:timers";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
 /** With real time, the longest pause in milliseconds before it looks for due events again. */
