@@ -24,6 +24,8 @@ const REPORTER = new URL("test-reporter.mjs", import.meta.url).href;
 const FILES_IN_FLIGHT_MAX = 8;
 /** A failed test often leaves a server open, which keeps its process alive. */
 const SILENCE_AFTER_FAILURE_MS = 60_000;
+/** Each file in flight gets this many ports, from 10,000 up. etcd's own tests use those from 20,000. */
+const PORTS_PER_FILE = 1_200;
 const OUTPUT_CHARACTERS_MAX = 20_000;
 const PROGRESS_LINE_MS = 20_000;
 const SLOWEST_SHOWN = 5;
@@ -149,12 +151,15 @@ async function runTier(tier, files, options) {
   drawStatus = () => process.stdout.write(process.stdout.isTTY ? `\r\u001B[K${status()}` : `${status()}\n`);
   print(`Running ${files.length} ${tier} test ${files.length === 1 ? "file" : "files"} on Node.js ${process.versions.node}`);
   const ticker = setInterval(drawStatus, process.stdout.isTTY ? 250 : PROGRESS_LINE_MS);
-  const drain = async (queue) => {
-    while (queue.length > 0 && performance.now() < options.deadlineMs) results.push(await runFile(queue.shift(), options));
+  const drain = async (queue, slot = 0) => {
+    const firstPort = 10_000 + slot * PORTS_PER_FILE;
+    const environment = { ...options.environment, D_ENGINE_TEST_PORTS: `${firstPort}-${firstPort + PORTS_PER_FILE}` };
+    while (queue.length > 0 && performance.now() < options.deadlineMs)
+      results.push(await runFile(queue.shift(), { ...options, environment }));
   };
   const concurrent = files.filter(({ isSerial }) => !isSerial);
   const inFlight = Math.min(FILES_IN_FLIGHT_MAX, Math.floor(availableParallelism() * TIERS[tier].filesPerCore));
-  await Promise.all(Array.from({ length: inFlight }, () => drain(concurrent)));
+  await Promise.all(Array.from({ length: inFlight }, (_, slot) => drain(concurrent, slot)));
   await drain(files.filter(({ isSerial }) => isSerial));
   clearInterval(ticker);
   drawStatus = undefined;

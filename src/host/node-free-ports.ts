@@ -4,13 +4,15 @@
  */
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
+import process from "node:process";
 
 /**
  * The range ends below the ports that systems give to connections, so that no connection has a
- * port by the time when it is used.
+ * port by the time when it is used. The test runner gives each concurrent file its own range, because
+ * a port that one has chosen looks free to the others until it listens.
  */
-const FIRST_PORT = 10_000;
-const LAST_PORT = 32_000;
+// oxlint-disable-next-line node/no-process-env -- see above
+const [FIRST_PORT = 10_000, LAST_PORT = 32_000] = process.env["D_ENGINE_TEST_PORTS"]?.split("-").map(Number) ?? [];
 const TRIES_MAX = 1_000;
 
 /** Remembers the ports that freePorts() has returned, so that none is returned twice. */

@@ -29,12 +29,14 @@ void test(
   async () => {
     const child = spawn(PROGRAM!, ["-test.timeout=8m", `-test.skip=${LEFT_OUT.join("|")}`], {
       cwd: path.dirname(PROGRAM!),
-      stdio: ["ignore", "pipe", "ignore"],
+      stdio: ["ignore", "pipe", "pipe"],
       env: { ...process.env, STORAGE_SERVER: SERVER.join("\n") },
     });
     let out = "";
+    let log = "";
+    child.stderr.on("data", (chunk: Buffer) => (log = (log + chunk.toString()).slice(-20_000)));
     child.stdout.on("data", (chunk: Buffer) => (out += chunk.toString()));
     const code = await new Promise((resolve, reject) => child.once("error", reject).once("close", resolve));
-    assert.deepEqual([code, out], [0, "PASS\n"]);
+    assert.deepEqual([code, out], [0, "PASS\n"], `${out}\n${log}`);
   },
 );

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -65,14 +66,22 @@ func RunEtcd(t testing.TB, config *embed.Config) *kubernetes.Client {
 	return client
 }
 
-// freeURL returns the URL of a port that nobody listens on.
+const firstPort, portCount = 24000, 8000
+
+var portsTried atomic.Int32
+
+// freeURL returns the URL of an unused port. It is below the ephemeral range, where the kernel could
+// assign it to another socket before the server has started.
 func freeURL(t testing.TB) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
+	for range portCount {
+		address := "127.0.0.1:" + strconv.Itoa(firstPort+int(portsTried.Add(1))%portCount)
+		if listener, err := net.Listen("tcp", address); err == nil {
+			listener.Close()
+			return "http://" + address
+		}
 	}
-	defer listener.Close()
-	return "http://" + listener.Addr().String()
+	t.Fatal("no port is free")
+	return ""
 }
 
 // waitUntilListening must be called before the first connection of a client. If that connection were
