@@ -9,7 +9,7 @@ import { filesUnder, root } from "./prepare.mjs";
  */
 export const TIERS = {
   quick: { command: "npm test", filesPerCore: 1.5, fileMinutesMax: 5 },
-  integration: { command: "npm run test:integration", filesPerCore: 2.5, fileMinutesMax: 15 },
+  integration: { command: "npm run test:integration", filesPerCore: 2, fileMinutesMax: 15 },
   simulation: { command: "npm run test:simulation", filesPerCore: 1, fileMinutesMax: 60 },
   interop: { command: "npm run test:interop", filesPerCore: 1.5, fileMinutesMax: 20 },
 };

@@ -1,0 +1,36 @@
+/** A long fault-injection run with real processes. The smoke test of the quick tier kills the leader once. */
+import { test } from "node:test";
+import { withCluster } from "./orders.ts";
+import { RecordedClients } from "./recorded-clients.ts";
+import { judge, untilService } from "./test/failover-times.ts";
+
+const TRIALS = 20;
+
+test(
+  "no acknowledged write is lost, and writes soon succeed again, when the leader is killed twenty times under load",
+  { timeout: 300_000 },
+  async (t) => {
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const clients = new RecordedClients();
+      clients.start(cluster.nodes, 2);
+      const times: number[] = [];
+      for (let trial = 0; trial < TRIALS; trial += 1) {
+        const leader = await cluster.leader();
+        const others = cluster.nodes.filter((node) => node !== leader);
+        const killedAt = performance.now();
+        await leader.kill();
+        times.push(await untilService(clients, others, killedAt));
+        await leader.start();
+        // The next leader is killed only when this node can replace it.
+        await leader.ask({ kind: "leader" });
+      }
+      await clients.stop();
+      const { operations, unknown, revision } = await clients.check(cluster.nodes);
+      t.diagnostic(
+        `${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes, revision ${revision}`,
+      );
+      judge("service after kill -9 of the leader", times, (line) => t.diagnostic(line));
+      for (const node of cluster.nodes) await node.close();
+    });
+  },
+);
