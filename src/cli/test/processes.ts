@@ -10,6 +10,7 @@ import { fileURLToPath } from "node:url";
 import type { Ending } from "../../server/test/wire.ts";
 
 const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
+const OUTPUT_TIMEOUT_MS = 100_000;
 
 /** Makes a directory that is removed at the end of the test. */
 export function temporaryDirectory(context: Ending): string {
@@ -94,16 +95,22 @@ export class Program {
   }
 
   /**
-   * Resolves when the output of the process matches, on either stream. Rejects if the process ends
-   * before that.
+   * Resolves when the output of the process matches, on either stream. Rejects with that output if
+   * the process exits first, or after OUTPUT_TIMEOUT_MS.
    */
   said(pattern: RegExp): Promise<RegExpExecArray> {
     return new Promise((resolve, reject) => {
+      const fail = (reason: string): void => {
+        this.#listeners.delete(look);
+        reject(new Error(`${reason} ${String(pattern)}:\n${this.#stdout}\n${this.#stderr}`));
+      };
+      const timer = setTimeout(fail, OUTPUT_TIMEOUT_MS, "timed out waiting for").unref();
       const look = (): void => {
         const found = pattern.exec(this.#stdout) ?? pattern.exec(this.#stderr);
         if (found === null && !this.#isOver) return;
+        clearTimeout(timer);
         this.#listeners.delete(look);
-        if (found === null) reject(new Error(`it ended without saying ${String(pattern)}:\n${this.#stdout}\n${this.#stderr}`));
+        if (found === null) fail("the process exited without printing");
         else resolve(found);
       };
       this.#listeners.add(look);

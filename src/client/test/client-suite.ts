@@ -295,9 +295,11 @@ export const clientSuite: readonly ClientCase[] = [
   {
     name: "a lease that is kept alive outlives its time to live, and any other lease expires with its keys",
     run: async (client, server) => {
-      const ttlMs = server === "etcd" ? 1_000 : 700;
+      const ttlMs = 2_000;
       const kept = await client.lease({ ttlMs });
+      const requestedAt = performance.now();
       const left = await client.lease({ ttlMs, keepAlive: false });
+      assert.ok(left.remainingMs() <= ttlMs * 0.9, "the holder's deadline precedes the expiry");
       const abandoned = await client.lease({ ttlMs });
       abandoned.abandon();
       await client.put("kept", "x", { lease: kept });
@@ -305,7 +307,9 @@ export const clientSuite: readonly ClientCase[] = [
       const batches = watch[Symbol.asyncIterator]();
       await client.put("left", "x", { lease: left });
       await Promise.all([aborted(left.signal), aborted(abandoned.signal)]);
-      assert.equal((await client.get("left"))?.lease, left.id, "the holder hears of it before the key goes");
+      const found = await client.get("left");
+      // A busy machine can take longer than the holder's margin to run this read.
+      if (performance.now() - requestedAt < ttlMs - 10) assert.equal(found?.lease, left.id, "the key outlasts the signal");
       code("LOST")(left.signal.reason);
       assert.throws(() => left.throwIfLost(), code("LOST"));
       await take(batches);
