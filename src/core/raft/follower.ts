@@ -59,11 +59,14 @@ function takeFrom(state: RaftState, message: AppendEntries): void {
 
 /**
  * Takes the leader's commit index and its lease clock. The commit index in a heartbeat is never
- * higher than what the leader knows this log to hold. A heartbeat with round 0 asks for no answer.
+ * higher than what this member has acknowledged. But if its disk has lost the log's tail since,
+ * entries that the tail had replaced are back. So the index is used only if the log ends in the
+ * leader's term, which makes it a prefix of the leader's log (Raft 5.3). Until then, appends carry
+ * the commit index. A heartbeat with round 0 needs no reply.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
   followCatchUp(state, message);
-  if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot)
+  if (Number.isSafeInteger(message.commitIndex) && !state.installingSnapshot && state.log.lastTerm === state.term)
     state.commitTo(Math.min(message.commitIndex, state.log.lastIndex));
   if (Number.isSafeInteger(message.clockMs)) state.leaseClock.onHeard(message.clockMs, state.now);
   if (message.round === 0) return;

@@ -631,7 +631,8 @@ export class Raft {
       state.messagesAfterPersist.length > 0 ||
       state.readStates.length > 0 ||
       state.logReads.length > 0 ||
-      state.snapshotSends.length > 0
+      state.snapshotSends.length > 0 ||
+      state.lostTails.length > 0
     );
   }
 
@@ -647,12 +648,14 @@ export class Raft {
       readStates: state.readStates,
       logReads: state.logReads,
       snapshotSends: state.snapshotSends,
+      lostTails: state.lostTails,
     };
     state.messages = [];
     state.messagesAfterPersist = [];
     state.readStates = [];
     state.logReads = [];
     state.snapshotSends = [];
+    state.lostTails = [];
     return ready;
   }
 

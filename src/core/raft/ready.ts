@@ -53,6 +53,12 @@ export interface SnapshotSend {
   readonly to: MemberId;
 }
 
+/** Reports a follower that no longer has entries that it acknowledged. They are sent again. */
+export interface LostTail {
+  readonly member: MemberId;
+  readonly acknowledgedIndex: number;
+}
+
 /** The work that a turn has led to. The order above applies. */
 export interface Ready {
   /** The term and the vote, if one of them changed since the last Ready. */
@@ -67,6 +73,7 @@ export interface Ready {
   readonly readStates: readonly ReadState[];
   readonly logReads: readonly LogRead[];
   readonly snapshotSends: readonly SnapshotSend[];
+  readonly lostTails: readonly LostTail[];
 }
 
 /**

@@ -146,15 +146,21 @@ function onAccepted(state: RaftState, progress: Progress, index: number): void {
 }
 
 function onRefused(state: RaftState, progress: Progress, { index, conflictIndex, conflictTerm }: AppendEntriesReply): void {
-  // This answers an old message: one from before the logs were found to agree, or from before the
-  // present place was tried.
-  if (!(index > progress.matchIndex) || progress.state === "snapshot") return;
+  // A rejection is stale if it predates the match, or the position that is being probed.
+  if (!(index >= progress.matchIndex) || progress.state === "snapshot") return;
   state.flushNeeded = true;
   if (progress.state === "replicate") {
     progress.becomeProbe(progress.matchIndex + 1);
     return;
   }
   if (index !== progress.nextIndex - 1) return;
+  if (index === progress.matchIndex && index > 0) {
+    // The follower rejects an entry that it has acknowledged, so its disk has lost the log's tail.
+    // Lowering matchIndex is safe, because the commit index never decreases.
+    state.lostTails.push({ member: progress.id, acknowledgedIndex: index });
+    progress.matchIndex = 0;
+    progress.commitIndexSent = 0;
+  }
   const hint =
     Number.isSafeInteger(conflictIndex) && conflictIndex >= 0
       ? state.log.lastWithTermAtMost(conflictIndex, conflictTerm)

@@ -15,7 +15,7 @@ import type { Message, SnapshotMeta } from "./message.ts";
 import { type RaftLimits, type RaftOptions, type RaftTiming, resolveRaftLimits, resolveTiming } from "./options.ts";
 import type { Progress } from "./progress.ts";
 import { ReadQueue } from "./read-index.ts";
-import type { LogRead, ReadState, Role, SnapshotSend, Vote } from "./ready.ts";
+import type { LogRead, LostTail, ReadState, Role, SnapshotSend, Vote } from "./ready.ts";
 import type { Transfer } from "./transfer.ts";
 
 /** The state of one member. */
@@ -99,6 +99,7 @@ export class RaftState {
   readStates: ReadState[] = [];
   logReads: LogRead[] = [];
   snapshotSends: SnapshotSend[] = [];
+  lostTails: LostTail[] = [];
   /** It is true if something happened in this turn after which there may be messages to send. */
   flushNeeded = false;
   /** No further entry is held back for a member once those that wait would have more bytes than this. */

@@ -5,7 +5,7 @@
  */
 import type { Message } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
-import type { Ready, Vote } from "../../core/raft/ready.ts";
+import type { LostTail, Ready, Vote } from "../../core/raft/ready.ts";
 import { asEngineError } from "../../errors.ts";
 import { encodeRaftMessage } from "../../transport/message-codec.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -116,7 +116,14 @@ export class RaftOutput implements TurnPart {
         );
       }
       for (const { to } of ready.snapshotSends) this.#snapshots.send(to, raft, now);
+      for (const lost of ready.lostTails) this.#warnOfLostTail(lost, raft);
     }
+  }
+
+  #warnOfLostTail({ member, acknowledgedIndex }: LostTail, raft: Raft): void {
+    const name = raft.configuration.members.find(({ id }) => id === member)?.name ?? member;
+    const message = "a member has lost log entries that it acknowledged; sending them again. Check that its disk honors fsync";
+    this.#context.post({ kind: "log", level: "warn", message, fields: { member: name, acknowledgedIndex } });
   }
 
   /**
