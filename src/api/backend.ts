@@ -344,6 +344,11 @@ class BackendNode {
     return this.#internals.status.node.role;
   }
 
+  /** Whether the state is at least as new as any that this member served before it started. */
+  get hasCaughtUp(): boolean {
+    return this.#internals.status.node.hasCaughtUp === true;
+  }
+
   get members(): Members {
     return this.#internals.status.members.value;
   }

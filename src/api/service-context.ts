@@ -76,9 +76,11 @@ export class ServiceContext {
 
   /**
    * Returns the header of a response as a message. Default: the newest revision that this node has
-   * applied. Throws if the member waits for its cluster, whose id nobody knows yet.
+   * applied, or none until a restarted node has caught up. Throws if the member waits for its cluster, whose id nobody knows yet.
    */
-  header(revision: number = this.backend.revision()): MessageInit<"etcdserverpb.ResponseHeader"> {
+  header(
+    revision: number = this.backend.node.hasCaughtUp ? this.backend.revision() : 0,
+  ): MessageInit<"etcdserverpb.ResponseHeader"> {
     const { backend } = this;
     if (backend.clusterId === "") throw etcdError("noLeader");
     return { cluster_id: backend.clusterId, member_id: backend.memberId, revision, raft_term: backend.node.term };

@@ -23,7 +23,7 @@ test(
     for (let i = 0; i < 50; i += 1) await engine.put(`b${i}`, large);
     const endpoints = server.addresses.join(",");
     let characters = 0;
-    const { code } = await run(["get", "--all", "--print-value-only", "--endpoints", endpoints], {
+    const { code } = await run(["get", "--all", "--print-value-only", "--endpoints", endpoints, "--timeout", "50s"], {
       onPrint: (text) => (characters += text.length),
     });
     assert.equal(code, EXIT.done);

@@ -2,6 +2,7 @@
  * The connection to the servers. It uses etcd's services over gRPC, so the commands also work with
  * an etcd.
  */
+import { LOCAL_STATUS_HEADER } from "../api/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type World } from "./command.ts";
 import { readFileSync } from "node:fs";
@@ -105,7 +106,7 @@ export class Remote {
     const method = untypedMethod(service, name) as Method<unknown, ProtoMessage<Row<Service, Name>[2]>, "unary">;
     return this.#tokens.use(signal ?? undefined, (headers) =>
       this.#client.unary(method, request, {
-        headers,
+        headers: name === "Status" ? [...headers, LOCAL_STATUS_HEADER, "true"] : headers,
         ...(Number.isFinite(timeoutMs) ? { timeoutMs } : {}),
         ...(signal === null ? {} : { signal }),
       }),

@@ -54,8 +54,11 @@ export interface ReadOptions extends CallOptions {
   /**
    * Only with "eventual". The answer contains every write that was acknowledged at least this many
    * milliseconds before the call. If the node has not heard from a majority recently enough, it
-   * asks one first. It rejects with TIMEOUT or UNAVAILABLE if none answers. Without this option the
-   * answer may be of any age.
+   * asks one first. It rejects with TIMEOUT or UNAVAILABLE if none answers.
+   *
+   * Without this option the result may be of any age, but never older than a state that the member
+   * has served before: after a restart, reads wait until it has caught up, which needs a quorum.
+   * Infinity skips that wait, and accepts whatever the member has applied so far, even an empty store.
    */
   readonly stalenessMsMax?: number | undefined;
 }

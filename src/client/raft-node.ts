@@ -1,12 +1,14 @@
 /** The types of `d-engine/raft`: a node that runs a state machine of its user. */
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import type { ModuleRef } from "../storage/records/record-store.ts";
-import type { Bytes, CallOptions, ClusterId } from "./kv.ts";
-import type { Consistency } from "../node/context/boundary.ts";
+import type { Bytes, CallOptions, ClusterId, ReadOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Members } from "./cluster.ts";
 import type { EngineState, LeaderInfo } from "./engine.ts";
 import type { EngineOptions, LimitOptions } from "./options/engine-options.ts";
+
+/** The options of `read()`. They mean the same as for an engine's reads. */
+export type QueryOptions = Omit<ReadOptions, "revision" | "minRevision">;
 
 /** The answer to a command. */
 export interface Proposed {
@@ -38,7 +40,7 @@ export interface RaftNode {
    * lease holds, and needs no round. "eventual" uses what this node has applied. Rejects with
    * INVALID_ARGUMENT if the machine throws.
    */
-  read(query: Uint8Array, options?: CallOptions & { readonly consistency?: Consistency | undefined }): Promise<Bytes>;
+  read(query: Uint8Array, options?: QueryOptions): Promise<Bytes>;
   /**
    * Resolves when a leader of the current term has committed an entry. Other calls wait for that
    * by themselves, so this is for health checks.

@@ -43,6 +43,9 @@ export const CLIENTS_LEVEL = 2;
 /** From this level on there are users and roles, and the callers that a batch names are judged. */
 export const ACCOUNTS_LEVEL = 2;
 
+/** From this level on, each sector of the log has a stamp (storage/log/log-format.ts). */
+export const STAMPS_LEVEL = 2;
+
 /** The highest level that this program knows. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
 

@@ -140,7 +140,16 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
   "d-engine/raft": {
     source: "src/raft.ts",
     values: ["RaftNode"],
-    types: ["Command", "ModuleRef", "OpenStateMachine", "Proposed", "RaftNode", "RaftNodeOptions", "StateMachine"],
+    types: [
+      "Command",
+      "ModuleRef",
+      "OpenStateMachine",
+      "Proposed",
+      "QueryOptions",
+      "RaftNode",
+      "RaftNodeOptions",
+      "StateMachine",
+    ],
   },
   "d-engine/server": {
     source: "src/server/index.ts",

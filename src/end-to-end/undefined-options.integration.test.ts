@@ -306,6 +306,7 @@ test("the other entries ignore undefined options", async () => {
       store: undefined,
       fileSystem: undefined,
       tailBytesMax: undefined,
+      isCorrupt: undefined,
       onProgress: undefined,
     };
     const storage = await openDiskStorage({

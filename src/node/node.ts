@@ -88,7 +88,8 @@ import type {
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
 import { Reads } from "./consensus/reads.ts";
-import { explainUnsynced, readClockMark, recoverMember, withAdvertised } from "./members/recovery.ts";
+import { isReplaceable, replacementIdentity, withRepairAdvice, type Corruption } from "./members/corrupt-member.ts";
+import { readClockMark, recoverMember, withAdvertised } from "./members/recovery.ts";
 import { FullDisk } from "./stored/full-disk.ts";
 import { FullMembers } from "./members/full-members.ts";
 import { Priorities } from "./leading/priorities.ts";
@@ -193,6 +194,7 @@ export class Node {
     readonly options: NodeOptions;
     readonly storage: Storage;
     readonly identity: Identity;
+    readonly corruption: Corruption | undefined;
     readonly createState: (host: StateHost) => OpenedState;
     readonly deliver: (messages: readonly FromNode[]) => void;
   }) {
@@ -265,6 +267,7 @@ export class Node {
     this.#enrolment = new Enrolment(this.#context, {
       report,
       lostDisks,
+      corruption: parts.corruption,
       links: this.#links,
       onSaved: (saved) => {
         this.#identity = saved;
@@ -297,6 +300,7 @@ export class Node {
       space: this.#quota,
       links: this.#links,
       dataCheck: this.#dataCheck,
+      reads: this.#reads,
       wasRemoved: (raft) => this.#admission.isRemoved(raft),
     });
     this.#fullDisk = new FullDisk({
@@ -351,21 +355,36 @@ export class Node {
    * Recovers the data directory and takes part in the cluster. Rejects with the errors that
    * docs/api.md lists for Engine.open.
    */
-  static async open(
+  static open(environment: Environment, options: NodeOptions, deliver: (messages: readonly FromNode[]) => void): Promise<Node> {
+    return Node.#open(environment, options, deliver, undefined)
+      .catch((error: unknown) => {
+        if (!isReplaceable(error, options)) throw error;
+        return Node.#open(environment, options, deliver, error);
+      })
+      .catch((error: unknown) => {
+        throw withRepairAdvice(error, options);
+      });
+  }
+
+  /** With `corruption`, the error of a first attempt, the node replaces the directory's member. */
+  static async #open(
     environment: Environment,
     options: NodeOptions,
     deliver: (messages: readonly FromNode[]) => void,
+    corruption: Corruption | undefined,
   ): Promise<Node> {
     const report = createOpeningReport(environment.clock, deliver);
     const onProgress = ({ bytes, bytesMax }: DiskProgress): void => report("replaying", bytesMax === 0 ? 1 : bytes / bytesMax);
-    const storage = await environment
-      .openStorage({ unsafeNoFsync: options.unsafeNoFsync, onProgress })
-      .catch((error: unknown) => {
-        throw explainUnsynced(error, options);
-      });
+    const isCorrupt = corruption !== undefined;
+    const storage = await environment.openStorage({ unsafeNoFsync: options.unsafeNoFsync, isCorrupt, onProgress });
     let opened: OpenedState | undefined;
     try {
-      const { identity, log } = await recoverMember(storage, options, environment);
+      const { identity, log } = isCorrupt
+        ? {
+            identity: replacementIdentity({ stored: storage.recovered.identity, corruption }, options, environment),
+            log: undefined,
+          }
+        : await recoverMember(storage, options, environment);
       const open = await openState({
         environment,
         options,
@@ -374,7 +393,15 @@ export class Node {
         onProgress: (done) => report("loading", done),
       });
       const createState = (host: StateHost): OpenedState => (opened = open(host));
-      const node = new Node({ environment, options: withAdvertised(options, identity), storage, identity, createState, deliver });
+      const node = new Node({
+        environment,
+        options: withAdvertised(options, identity),
+        storage,
+        identity,
+        corruption,
+        createState,
+        deliver,
+      });
       environment.observe?.(() => ({ raft: node.#raft, machine: opened?.kv?.kv, appliedIndex: node.#state.appliedIndex }));
       if (storage.recovered.identity === undefined && log !== undefined) node.#enrolment.reportAlone();
       await node.#start(log);
@@ -383,13 +410,17 @@ export class Node {
       // The caller is told the first error. Later ones would hide it.
       await opened?.state.close().catch(() => {});
       await storage.close().catch(() => {});
-      throw explainUnsynced(error, options);
+      throw error;
     }
   }
 
   async #start(log: RecoveredLog | undefined): Promise<void> {
     const { clock } = this.#environment;
     this.#turnNow = clock.now();
+    for (const { of, ...fields } of this.#storage.recovered.discarded ?? []) {
+      const message = `discarded a torn write at the end of the ${of}; no acknowledged write depends on it`;
+      this.#outbox.push({ kind: "log", level: "warn", message, fields });
+    }
     // Raft must exist before the first frame can arrive.
     if (log !== undefined) this.#startRaft(log, await readClockMark(this.#storage, log));
     if (this.#options.peer !== undefined) {
@@ -450,6 +481,7 @@ export class Node {
       copyLag: this.#snapshots.lag,
       now: () => clock.now(),
       isHeld: () => raft.wantsState,
+      hasCaughtUp: () => this.#reads.hasCaughtUp,
       turnRecordsMax: this.#options.turnRecordsMax,
       onTerm: (term) => this.#proposals.onTermApplied(term),
       callOf: (header) => this.#proposals.callOf(header),

@@ -45,11 +45,12 @@ export function createEnvironment(
     machineAddresses,
     // The garbage of the application's own thread is not the node's business.
     onTurn: disk.thread === "worker" ? createBufferCollector() : undefined,
-    openStorage: ({ unsafeNoFsync, onProgress }) => {
+    openStorage: ({ unsafeNoFsync, isCorrupt, onProgress }) => {
       if (options.directory === undefined) return Promise.resolve(createMemoryStorage());
       return openDiskStorage({
         directory: options.directory,
         unsafeNoFsync,
+        isCorrupt,
         waitForDirMs: options.waitForDirMs,
         thread: disk.thread,
         onProgress,

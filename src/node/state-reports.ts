@@ -18,6 +18,7 @@ interface Told {
   readonly leader: MemberId | undefined;
   readonly inTerm: boolean;
   readonly hasCaughtUp: boolean;
+  readonly servesReads: boolean;
   readonly configurationIndex: number;
   readonly isCommitted: boolean;
   readonly shortage: Shortage | undefined;
@@ -34,6 +35,7 @@ interface StatusParts {
   /** Tells why there is no connection to other members. */
   readonly links: { readonly texts: readonly string[] };
   readonly dataCheck: { readonly wrongMembers: readonly MemberId[] };
+  readonly reads: { readonly hasCaughtUp: boolean };
   /** Says whether other members know this one no more. */
   wasRemoved(raft: Raft): boolean;
 }
@@ -50,6 +52,7 @@ export class StatusReport {
     leader: undefined,
     inTerm: false,
     hasCaughtUp: false,
+    servesReads: false,
     configurationIndex: 0,
     isCommitted: false,
     shortage: undefined,
@@ -96,7 +99,8 @@ export class StatusReport {
     const { raft, phase } = this.#context;
     const configurationIndex = raft?.configurationIndex ?? 0;
     const inTerm = raft !== undefined && raft.leader !== undefined && raft.termAt(raft.commitIndex) === raft.term;
-    const hasCaughtUp = inTerm && raft.hasCaughtUp;
+    const servesReads = this.#told.servesReads || this.#parts.reads.hasCaughtUp;
+    const hasCaughtUp = inTerm && raft.hasCaughtUp && servesReads;
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
@@ -120,6 +124,7 @@ export class StatusReport {
       told.leader === leader &&
       told.inTerm === inTerm &&
       told.hasCaughtUp === hasCaughtUp &&
+      told.servesReads === servesReads &&
       told.configurationIndex === configurationIndex &&
       told.isCommitted === isCommitted &&
       told.shortage === shortage &&
@@ -140,6 +145,7 @@ export class StatusReport {
       leader,
       inTerm,
       hasCaughtUp,
+      servesReads,
       configurationIndex,
       isCommitted,
       shortage,
@@ -186,6 +192,7 @@ export class StatusReport {
       term: raft?.term ?? 0,
       leader,
       ready: inTerm && phase === "open",
+      hasCaughtUp: servesReads,
       members: this.#members,
       durable: !options.unsafeNoFsync && options.directory !== undefined,
       listening: transport?.listening,

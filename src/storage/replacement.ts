@@ -12,9 +12,11 @@
  * directory, until the replacement is called again and does the rest.
  */
 import type { FileSystem } from "../host/file-system.ts";
-import { loadIdentity, saveIdentity } from "./identity-file.ts";
+import { IDENTITY_FILE, loadIdentity, saveIdentity } from "./identity-file.ts";
 import { STORE_NAME } from "./log/log-state.ts";
 import { segmentNumber } from "./log/segment.ts";
+import { SHUTDOWN_FILE } from "./log/shutdown-record.ts";
+import { copySmallFile } from "./small-file.ts";
 
 export interface Replacement {
   readonly directory: string;
@@ -26,6 +28,8 @@ export interface Replacement {
 
 const isSegment = (name: string): boolean => segmentNumber(name) !== undefined;
 const isStore = (name: string): boolean => STORE_NAME.test(name);
+/** The shutdown record leaves before its log, so that it is never compared with another one. */
+const precedesLog = (name: string): boolean => isStore(name) || name === SHUTDOWN_FILE.name;
 
 /**
  * The directory must be locked. After a crash, a second call with the same arguments does what is
@@ -39,7 +43,7 @@ export function replaceMember(fileSystem: FileSystem, { directory, next, kept }:
   // The new log moves as one file, and before its store. So the log that is in the directory is the
   // old one for as long as `next` has another. The old log moves after its store.
   if (hasLog(next) && hasLog(directory)) {
-    move(fileSystem, directory, kept, isStore);
+    move(fileSystem, directory, kept, precedesLog);
     move(fileSystem, directory, kept, isSegment);
   }
   move(fileSystem, next, directory, isSegment);
@@ -59,15 +63,28 @@ export function setMemberAside(
 ): void {
   fileSystem.makeDirectory(kept);
   copyIdentity(fileSystem, directory, kept);
-  move(fileSystem, directory, kept, isStore);
+  move(fileSystem, directory, kept, precedesLog);
   move(fileSystem, directory, kept, isSegment);
   saveIdentity(fileSystem, directory, identity);
 }
 
+/**
+ * Like setMemberAside(), for files that are corrupt. Here the identity is replaced first, because
+ * what a crash leaves of the log might open as the old member's, with entries missing.
+ */
+export function setCorruptMemberAside(
+  fileSystem: FileSystem,
+  { directory, kept, identity }: Omit<Replacement, "next"> & { readonly identity: Uint8Array },
+): void {
+  fileSystem.makeDirectory(kept);
+  if (!fileSystem.exists(`${kept}/${IDENTITY_FILE.name}`)) copyIdentity(fileSystem, directory, kept);
+  saveIdentity(fileSystem, directory, identity);
+  move(fileSystem, directory, kept, precedesLog);
+  move(fileSystem, directory, kept, isSegment);
+}
+
 function copyIdentity(fileSystem: FileSystem, from: string, to: string): void {
-  const identity = loadIdentity(fileSystem, from);
-  // It is missing only if `next` was about to be removed.
-  if (identity !== undefined) saveIdentity(fileSystem, to, identity);
+  copySmallFile(fileSystem, from, to, IDENTITY_FILE);
 }
 
 function move(fileSystem: FileSystem, from: string, to: string, isMoved: (name: string) => boolean): void {

@@ -31,6 +31,14 @@ export function isNoSpace(error: unknown): error is FileError {
   return FileError.is(error) && (error.errno === "ENOSPC" || error.errno === "EDQUOT");
 }
 
+/** An incomplete write that recovery has dropped from the end of a file. It was never acknowledged. */
+export interface DiscardedTail {
+  readonly of: "log" | "store";
+  readonly path: string;
+  readonly offset: number;
+  readonly bytes: number;
+}
+
 export function corrupt(at: { path: string; offset: number; expected: string; found: string }): EngineError<"CORRUPT"> {
   return new EngineError("CORRUPT", `${at.path} is corrupt at byte ${at.offset}: expected ${at.expected}, found ${at.found}`, at);
 }

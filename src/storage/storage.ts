@@ -9,6 +9,7 @@ import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import type { RecoveredLog, Vote } from "../core/raft/ready.ts";
 import type { EngineError } from "../errors.ts";
+import type { DiscardedTail } from "./storage-failure.ts";
 
 /** One write of the log. All of it becomes durable together. */
 export interface LogWrite {
@@ -104,6 +105,7 @@ export interface Recovered {
    * one.
    */
   readonly log: RecoveredLog | undefined;
+  readonly discarded?: readonly DiscardedTail[];
 }
 
 export interface Storage extends LogStore {
@@ -132,6 +134,11 @@ export interface Storage extends LogStore {
   found(meta: SnapshotMeta): Promise<void>;
   /** Replaces the identity as a whole. The new one is durable when the promise resolves. */
   saveIdentity(bytes: Uint8Array): Promise<void>;
+  /**
+   * Moves the files of a directory that was opened as corrupt into its subdirectory `name`, and saves
+   * a new identity. Until then such a storage rejects every other call. It is absent without a disk.
+   */
+  setAside?(name: string, identity: Uint8Array): Promise<void>;
   /**
    * The length of the log after the state that it names, in bytes. The node uses this to decide
    * when to name the next state.

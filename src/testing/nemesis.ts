@@ -1,12 +1,12 @@
 /**
  * Breaks a cluster as its plan says. Faults begin at random times, last for a while and end. Some
- * faults destroy something for good: a disk is wiped, or a bit is flipped. Those only happen to a
+ * faults destroy something for good: a disk is wiped, or a file is corrupted. Those only happen to a
  * minority of the members, because no consensus survives more.
  */
 import type { Engine } from "../client/engine.ts";
-import { createDiskServer } from "../storage/thread/disk-server.ts";
 import { EngineError } from "../errors.ts";
-import type { RecoveredWire } from "../storage/thread/disk-protocol.ts";
+import { loadShutdownRecord } from "../storage/log/shutdown-record.ts";
+import { corruptFile } from "./corruption.ts";
 import type { SimCluster, SimFront, SimNode } from "./simulated/sim-cluster.ts";
 import { DISK_DIRECTORY, HEALTHY_DISK, type DiskSpeed } from "./simulated/sim-disk.ts";
 import { HEALTHY_LINK, type LinkFaults } from "./simulated/sim-network.ts";
@@ -37,6 +37,8 @@ export class Nemesis<E extends SimFront = Engine> {
   readonly #failuresSeenAt: number[] = [];
   #isOver = false;
   #hasStranger = false;
+  /** A member is shutting down, and its files are damaged next. */
+  #isCorrupting = false;
 
   constructor(cluster: SimCluster<E>, plan: SwarmPlan) {
     this.#cluster = cluster;
@@ -225,8 +227,8 @@ export class Nemesis<E extends SimFront = Engine> {
         return true;
       case "fullMajority":
         return this.#fillMajority();
-      case "bitFlip":
-        return this.#flip(node);
+      case "corruption":
+        return this.#corrupt(node);
       case "wipe":
         if (this.#plan.replacesLostDisks) return this.#loseDisk(node);
         if (!this.#mayDamage(node, true)) return false;
@@ -277,12 +279,16 @@ export class Nemesis<E extends SimFront = Engine> {
    */
   #loseDisk(node: SimNode<E>): boolean {
     const cluster = this.#cluster;
-    if (!cluster.nodes.every(({ process, engine }) => process?.isRunning === true && engine?.state.kind === "ready"))
-      return false;
+    if (!this.#isWhole) return false;
     cluster.crash(node);
     cluster.wipe(node);
     this.#later(() => cluster.start(node));
     return true;
+  }
+
+  get #isWhole(): boolean {
+    const isReady = ({ process, engine }: SimNode<E>): boolean => process?.isRunning === true && engine?.state.kind === "ready";
+    return !this.#isCorrupting && this.#cluster.nodes.every(isReady);
   }
 
   #mayDamage(node: SimNode<E>, isWiped: boolean): boolean {
@@ -393,11 +399,12 @@ export class Nemesis<E extends SimFront = Engine> {
     return { ...this.#cluster.network.linkFaults(from, to), cut: true };
   }
 
-  #close(node: SimNode<E>, engine: E): void {
+  #close(node: SimNode<E>, engine: E, onClosed?: () => void): void {
     const { process } = node;
     const done = (): void => {
       if (node.process !== process) return;
       this.#cluster.kill(node);
+      onClosed?.();
       if (this.#isOver) this.#cluster.start(node);
       else this.#later(() => this.#cluster.start(node));
     };
@@ -407,52 +414,32 @@ export class Nemesis<E extends SimFront = Engine> {
     );
   }
 
-  /**
-   * Flips a bit in the files of a member while it is down. In the last group of the log, a flipped
-   * bit looks like a write that was cut off, and no log can tell the two apart. So the bit is only
-   * left there if the damage is found, or does no harm.
-   */
-  #flip(node: SimNode<E>): boolean {
-    if (!this.#mayDamage(node, false) || this.corrupted.has(node.name)) return false;
+  /** Stops a member, cleanly or not, and damages one of its files. */
+  #corrupt(node: SimNode<E>): boolean {
+    const cluster = this.#cluster;
     const random = this.#random;
-    this.#cluster.crash(node);
-    const { fileSystem } = node.disk;
-    const before = this.#recover(node, undefined);
-    let isFlipped = false;
-    for (let tries = 0; tries < 20 && !isFlipped && before !== undefined; tries++) {
-      const path = random.pick(fileSystem.paths());
-      const bytes = fileSystem.contents(path).byteLength;
-      if (bytes === 0) continue;
-      const place = { path, offset: random.below(bytes), bit: random.below(8) };
-      const after = this.#recover(node, place);
-      isFlipped =
-        after === undefined ||
-        (after.log?.lastIndex === before.log?.lastIndex &&
-          after.log?.vote.term === before.log?.vote.term &&
-          after.identity !== undefined);
-      if (!isFlipped) continue;
-      fileSystem.flipBit(place.path, place.offset, place.bit);
-      this.corrupted.add(node.name);
+    const isAllowed = this.#plan.replacesLostDisks
+      ? this.#isWhole
+      : this.#mayDamage(node, false) && !this.corrupted.has(node.name);
+    if (!isAllowed || node.engine === undefined) return false;
+    this.corrupted.add(node.name);
+    const damage = (wasClean: boolean): void =>
+      cluster.scheduler.note(`${node.name}: ${corruptFile(node.disk.fileSystem, random, wasClean) ?? "nothing to damage"}`);
+    if (random.chance(0.5)) {
+      if (random.chance(0.5)) cluster.crash(node);
+      else cluster.kill(node);
+      damage(false);
+      this.#later(() => cluster.start(node));
+      return true;
     }
-    this.#later(() => this.#cluster.start(node));
-    return isFlipped;
-  }
-
-  /** Returns what opening a copy of the disk would find, or undefined for an error. */
-  #recover(
-    node: SimNode<E>,
-    flip: { readonly path: string; readonly offset: number; readonly bit: number } | undefined,
-  ): RecoveredWire | undefined {
-    const copy = node.disk.fileSystem.clone(this.#random);
-    if (flip !== undefined) copy.flipBit(flip.path, flip.offset, flip.bit);
-    const server = createDiskServer({
-      fileSystem: copy,
-      directory: DISK_DIRECTORY,
-      options: { random: this.#random, segmentBytes: node.disk.segmentBytes },
-    });
-    const reply = server.handle({ id: 1, kind: "open", tailBytesMax: 0 });
-    if (reply instanceof Promise) return undefined;
-    return reply.error === undefined ? (reply.value as RecoveredWire) : undefined;
+    const { fileSystem } = node.disk;
+    const shutdownRecord = (): number => loadShutdownRecord(fileSystem, DISK_DIRECTORY);
+    const before = shutdownRecord();
+    this.#isCorrupting = true;
+    node.process!.onKill(() => (this.#isCorrupting = false));
+    // A disk that is full, slow or broken may keep the shutdown from being recorded.
+    this.#close(node, node.engine, () => damage(shutdownRecord() > before));
+    return true;
   }
 
   /** Makes some voters learners, and some learners voters. */

@@ -272,6 +272,13 @@ export const LOST_DISKS: SwarmProfile = {
   faults: { wipe: 6, isolateLeader: 1, crashLeader: 1, kill: 1, close: 1 },
 };
 
+/** Files are corrupted, on one member at a time, which then recovers from the others. */
+export const CORRUPTIONS: SwarmProfile = {
+  ...LOST_DISKS,
+  faultsMs: 6_000,
+  faults: { corruption: 8, isolateLeader: 1, crash: 1, crashAll: 0.3, slowDisk: 1 },
+};
+
 /** Members are removed, often the leader, and join again as new ones. */
 export const REMOVALS: SwarmProfile = {
   ...SHORT,
@@ -435,6 +442,7 @@ export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
   operated: OPERATED,
   joins: JOINS,
   lostDisks: LOST_DISKS,
+  corruptions: CORRUPTIONS,
   removals: REMOVALS,
   goneMembers: GONE_MEMBERS,
   dataChecks: DATA_CHECKS,

@@ -249,7 +249,8 @@ class Simulation {
   /** Returns the members that must serve once everything has healed. */
   #healthy(): readonly SimNode[] {
     return this.#cluster.nodes.filter((node) => {
-      if (this.#nemesis.corrupted.has(node.name) && node.openingError !== undefined) return false;
+      const staysDown = this.#nemesis.corrupted.has(node.name) && !this.#plan.replacesLostDisks;
+      if (staysDown && node.openingError !== undefined) return false;
       return !(this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready");
     });
   }

@@ -88,9 +88,9 @@ test("ten virtual seconds pass at once, and a key with a time to live expires", 
   const cluster = await createTestCluster({ seed: 1 });
   try {
     const engine = cluster.engine("n2");
+    const before = cluster.clock.now();
     await engine.put("lamp", "lit", { ttlMs: 10_000 });
     const watch = engine.watch("lamp", { only: "deletes", progressMs: 0 });
-    const before = cluster.clock.now();
     await cluster.clock.advance(9_000);
     assert.equal((await engine.get("lamp"))?.text(), "lit");
     const { value: batch } = await watch[Symbol.asyncIterator]().next();

@@ -8,6 +8,7 @@ import type { CallContext } from "../../rpc/index.ts";
 import { REQUEST_TIMEOUT_MS } from "../backend.ts";
 import { ETCD_ERRORS, etcdError, unimplemented, wireError } from "../etcd-errors.ts";
 import type { ServiceHandlers } from "../handlers.ts";
+import { LOCAL_STATUS_HEADER } from "../schema/metadata.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../versions.ts";
@@ -25,7 +26,7 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
       context.admit(call);
       return alarm(context, request, caller);
     },
-    Status: () => status(context),
+    Status: (_request, call) => status(context, call),
     // The engine always keeps memory and disk compact, so there is nothing to do.
     Defragment: () => ({}),
     Hash: () => hash(context),
@@ -73,8 +74,9 @@ async function alarm(
   return { header: context.header() };
 }
 
-async function status(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
+async function status(context: ServiceContext, call: CallContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   const { backend } = context;
+  if (call.header(LOCAL_STATUS_HEADER) !== "true") await caughtUp(context);
   const data = await sizesAndWarnings(context);
   const node = backend.node;
   const errors = alarmsOf(context).map(({ memberID, alarm: kind }) => {
@@ -96,6 +98,18 @@ async function status(context: ServiceContext): Promise<MessageInit<"etcdserverp
     storageVersion: ETCD_VERSION,
     ...data,
   };
+}
+
+/**
+ * Waits until a restarted member may report its revision, as an eventual read does. A member that
+ * cannot catch up by waiting reports its condition at once, without a revision.
+ */
+async function caughtUp({ backend }: ServiceContext): Promise<void> {
+  const { node } = backend;
+  if (node.hasCaughtUp || backend.clusterId === "" || !node.live || node.corrupt) return;
+  await new Promise<unknown>((resolve, reject) => {
+    backend.read(Uint8Array.of(0), "eventual", { take: resolve, reject });
+  }).catch((error: unknown) => Promise.reject(wireError(error) as Error));
 }
 
 async function moveLeader(

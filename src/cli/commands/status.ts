@@ -46,9 +46,13 @@ export const status: ProgramCommand = {
       if (!/[^0]/.test(answer.header?.cluster_id ?? ""))
         throw new ExitError(EXIT.unavailable, [...answer.errors, ...answer.warnings].join("; "));
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
-      const count = await countKeys(remote);
+      const revision = answer.header?.revision ?? 0;
+      // A member that has not caught up since it started reports no revision, and serves no reads.
+      const unknown = revision === 0 ? "unknown until this member has caught up" : undefined;
+      const count = unknown === undefined ? await countKeys(remote) : undefined;
       // A real etcd has no limits, and neither has a cluster whose members may be of the first version.
-      const limits = (answer.featureLevels?.cluster ?? 0) < ACCOUNTS_LEVEL ? [] : await readLimits(remote, world);
+      const limits =
+        unknown !== undefined || (answer.featureLevels?.cluster ?? 0) < ACCOUNTS_LEVEL ? [] : await readLimits(remote, world);
       const leader = members.find(({ ID }) => ID === answer.leader);
       if (isJson(line, world)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", answer }) as Record<string, unknown>;
@@ -56,7 +60,6 @@ export const status: ProgramCommand = {
           `${JSON.stringify({ ...node, keys: count, members: members.map(({ ID, name }) => ({ id: ID, name })), limits: limits.length === 0 ? undefined : limitsJson(limits) })}\n`,
         );
       } else {
-        const revision = answer.header?.revision ?? 0;
         const quota = answer.dbSizeQuota > 0 ? ` of ${size(answer.dbSizeQuota)}` : "";
         await world.print(
           table([
@@ -70,8 +73,8 @@ export const status: ProgramCommand = {
                 .toSorted()
                 .join(", "),
             ],
-            ["revision", String(revision)],
-            ["keys", String(count ?? "this user may not count them")],
+            ["revision", unknown ?? String(revision)],
+            ["keys", String(count ?? unknown ?? "this user may not count them")],
             ["data", `${size(answer.dbSizeInUse)}${quota}`],
             ["on disk", size(answer.dbSize)],
             ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],

@@ -110,7 +110,7 @@ const ACTING: readonly Setting[] = [
     name: "if-wiped",
     kind: "text",
     choices: ["refuse", "replace"],
-    help: "replace lets a member join again, as a new one, if its data are gone or it was removed",
+    help: "replace lets a member join again, as a new one, if its data is lost or corrupt, or it was removed",
     otherwise: "refuse",
   },
   {

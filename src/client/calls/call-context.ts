@@ -3,6 +3,7 @@
  * the way a signal ends a call, and the way a command gets into the batch of the tick. It knows no
  * particular call.
  */
+import { ANY_STALENESS } from "../../node/context/boundary.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
@@ -80,7 +81,7 @@ export class EngineContext<Sender extends CallSender = Calls> {
   /** Throws INVALID_ARGUMENT for an option that is not in `known`, and for an invalid value. */
   checkRead(options: ReadOptions, known: ReadonlySet<string>): CheckedRead {
     checkOptions(options, known, "options");
-    const { consistency, revision, minRevision, stalenessMsMax, timeoutMs, signal } = options;
+    const { consistency, revision, minRevision, timeoutMs, signal } = options;
     const { settings } = this;
     checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
     if (consistency !== undefined && consistency !== settings.consistency && !settings.allowConsistencyOverride) {
@@ -91,6 +92,7 @@ export class EngineContext<Sender extends CallSender = Calls> {
     }
     checkNumber(revision, "revision", { min: 1 });
     checkNumber(minRevision, "minRevision", { min: 0 });
+    const stalenessMsMax = options.stalenessMsMax === Number.POSITIVE_INFINITY ? ANY_STALENESS : options.stalenessMsMax;
     checkNumber(stalenessMsMax, "stalenessMsMax", { min: 0, integer: false });
     return {
       consistency: consistency ?? settings.consistency,

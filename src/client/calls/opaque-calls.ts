@@ -3,6 +3,7 @@
  * key-value calls are (calls.ts).
  */
 import { BATCH_BYTES_MAX, copyOf, type Calls } from "./calls.ts";
+import type { Freshness } from "./call-sender.ts";
 import { EngineError } from "../../errors.ts";
 import type { Consistency, FromNode } from "../../node/context/boundary.ts";
 import {
@@ -26,6 +27,7 @@ interface Open {
   readonly timeoutMs: number;
   /** It is undefined for commands. */
   readonly consistency: Consistency | undefined;
+  readonly stalenessMsMax?: number | undefined;
 }
 
 /** Each node has one. */
@@ -58,12 +60,17 @@ export class OpaqueCalls {
   }
 
   /** Does the same for a query. */
-  read(query: Uint8Array, consistency: Consistency, timeoutMs: number, waiter: OpaqueWaiter): void {
+  read(query: Uint8Array, { consistency, stalenessMsMax, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
     this.#calls.admit();
     let open = this.#queries;
-    if (open === undefined || open.consistency !== consistency || !hasRoom(open, timeoutMs)) {
+    if (
+      open === undefined ||
+      open.consistency !== consistency ||
+      open.stalenessMsMax !== stalenessMsMax ||
+      !hasRoom(open, timeoutMs)
+    ) {
       this.#close(open);
-      open = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency };
+      open = { batch: new OpaqueBatch(0), waiters: [], timeoutMs, consistency, stalenessMsMax };
       this.#queries = open;
     }
     open.batch.add(query);
@@ -72,7 +79,7 @@ export class OpaqueCalls {
 
   #close(open: Open | undefined): void {
     if (open === undefined) return;
-    const { batch, waiters, timeoutMs, consistency } = open;
+    const { batch, waiters, timeoutMs, consistency, stalenessMsMax } = open;
     const count = waiters.length;
     const bytes = batch.finish();
     this.#calls.sendBatch({
@@ -82,7 +89,7 @@ export class OpaqueCalls {
       message: (call) =>
         consistency === undefined
           ? { kind: "write", call, record: bytes, commands: count, timeoutMs }
-          : { kind: "query", call, queries: bytes, count, consistency, minRevision: 0, timeoutMs },
+          : { kind: "query", call, queries: bytes, count, consistency, minRevision: 0, stalenessMsMax, timeoutMs },
       fail: (error) => {
         for (const waiter of waiters) waiter.reject(count === 1 ? error : copyOf(error));
       },

@@ -10,6 +10,7 @@ import type { SharedHit, SharedTableReader } from "../../core/kv/table/shared-re
 import { invalidArgument } from "../../errors.ts";
 import {
   SHARED_ACCOUNTS_VERSION,
+  ANY_STALENESS,
   SHARED_ALONE,
   SHARED_APPLIED_INDEX,
   SHARED_COMMIT_INDEX,
@@ -239,7 +240,7 @@ export class LocalReads {
             // The first page has fixed the revision. From then on this node has it.
             consistency: behind === undefined ? consistency : "eventual",
             minRevision: behind === undefined ? minRevision : 0,
-            stalenessMsMax: behind === undefined ? stalenessMsMax : undefined,
+            stalenessMsMax: behind === undefined || stalenessMsMax === ANY_STALENESS ? stalenessMsMax : undefined,
             pin: behind === undefined,
             pinned: behind?.first.call ?? 0,
             timeoutMs,

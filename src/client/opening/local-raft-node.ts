@@ -2,7 +2,7 @@
 import { types } from "node:util";
 import { invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { Consistency, FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
+import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
 import { checkOptions, describeValue } from "../checks.ts";
 import { CALL_OPTIONS, EngineContext } from "../calls/call-context.ts";
 import { Calls } from "../calls/calls.ts";
@@ -13,9 +13,9 @@ import { EngineStatus } from "../cluster/state-and-members.ts";
 import { EngineEnd, openFront, type Front, type Opened } from "./lifecycle.ts";
 import { NodeClient } from "./node-client.ts";
 import { OpaqueCalls } from "../calls/opaque-calls.ts";
-import type { Proposed, RaftNode } from "../raft-node.ts";
+import type { Proposed, QueryOptions, RaftNode } from "../raft-node.ts";
 
-const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency"]);
+const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "stalenessMsMax"]);
 
 /** Waits until the node is open. Rejects as RaftNode.open does. */
 export function openLocalRaftNode(port: NodePort, clock: Clock, settings: EngineSettings): Promise<LocalRaftNode> {
@@ -62,11 +62,11 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
     });
   }
 
-  async read(query: Uint8Array, options: CallOptions & { readonly consistency?: Consistency | undefined } = {}): Promise<Bytes> {
-    const { consistency, timeoutMs } = this.#context.checkRead(options, KNOWN_READ);
+  async read(query: Uint8Array, options: QueryOptions = {}): Promise<Bytes> {
+    const freshness = this.#context.checkRead(options, KNOWN_READ);
     const bytes = this.#checkBytes(query, "query");
     return this.#context.abortable<Bytes>(options.signal, false, (resolve, reject) => {
-      this.#calls.read(bytes, consistency, timeoutMs, { take: resolve, reject });
+      this.#calls.read(bytes, freshness, { take: resolve, reject });
     });
   }
 

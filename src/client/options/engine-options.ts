@@ -150,6 +150,8 @@ export interface EngineOptions {
    * Says what a member does that comes back with an empty directory. With "refuse", the default, it
    * takes no part. With "replace" it joins as a new member and takes over the vote of the lost one,
    * so containers need no volumes. A majority of the members must still have their disks.
+   * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
+   * quorum of the other members has admitted the replacement.
    */
   readonly ifWiped?: "refuse" | "replace" | undefined;
   /**

@@ -39,6 +39,8 @@ import {
   LOG_RECORD_HEADER_BYTES,
   jsonGroup,
   sealGroup,
+  encodeGroup,
+  GroupBuffer,
   writeRecordHeader,
 } from "../../storage/log/log-format.ts";
 import { voteRecordBytes, writeVoteRecord, type SegmentHead } from "../../storage/log/log-state.ts";
@@ -315,8 +317,13 @@ function backup(): Uint8Array {
 
 function headGroup(): Uint8Array {
   const group = jsonGroup(RECORD_HEAD, segmentHead);
-  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5 }, [group]);
+  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5 }, group);
   return group;
+}
+
+function stampedGroup(): Uint8Array {
+  const place = { segment: 2, nonce: 0x0badcafe, offset: 512 };
+  return encodeGroup({ place, kind: "data", number: 6, version: 2 }, [dataGroup()], new GroupBuffer());
 }
 
 function dataGroup(): Uint8Array {
@@ -326,7 +333,7 @@ function dataGroup(): Uint8Array {
   const view = new DataView(group.buffer);
   const at = writeVoteRecord(view, GROUP_HEADER_BYTES, vote);
   group.set(record, writeRecordHeader(view, at, { kind: RECORD_ENTRY, bytes: record.byteLength }));
-  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 512 }, kind: "data", number: 6 }, [group]);
+  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 512 }, kind: "data", number: 6 }, group);
   return group;
 }
 
@@ -398,6 +405,7 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["configuration", encodeConfiguration(configuration)],
     ["segment head", headGroup()],
     ["group", dataGroup()],
+    ["stamped group", stampedGroup()],
     ["snapshot stream", snapshotStream()],
     ["backup", backup()],
     ...userVectors,

@@ -29,6 +29,8 @@ export interface ApplierOptions {
   now(): number;
   /** Tells whether a snapshot is to take the place of a wrong state. Then nothing is applied. */
   isHeld(): boolean;
+  /** See Reads.hasCaughtUp. */
+  hasCaughtUp(): boolean;
   /** The most records that one turn applies. */
   readonly turnRecordsMax?: number | undefined;
   /** Called before the first entry of a new term is applied. */
@@ -91,10 +93,7 @@ export class Applier implements TurnPart {
   /** The entry that is being applied. */
   #current: { readonly entry: Entry; readonly wanted: BatchHeader | undefined } | undefined;
   #term = 0;
-  /**
-   * This node has applied everything that was committed when it first heard of a leader in this
-   * opening.
-   */
+  /** The state has been notified that it has caught up. */
   #isCaughtUp = false;
   #isReplaced = false;
   #reading = false;
@@ -138,7 +137,7 @@ export class Applier implements TurnPart {
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
     if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#hurryCommit(raft);
     this.#state.onApplied();
-    if (!this.#isCaughtUp) this.#noteCaughtUp(raft, now);
+    if (!this.#isCaughtUp) this.#noteCaughtUp(now);
     this.#options.onApplied();
   }
 
@@ -150,9 +149,8 @@ export class Applier implements TurnPart {
   }
 
   /** Starts what has waited until this node had caught up once. */
-  #noteCaughtUp(raft: Raft, now: number): void {
-    if (raft.leader === undefined || raft.termAt(raft.commitIndex) !== raft.term) return;
-    if (this.#state.appliedIndex < raft.commitIndex || !this.isBetweenEntries) return;
+  #noteCaughtUp(now: number): void {
+    if (!this.#options.hasCaughtUp() || !this.isBetweenEntries) return;
     this.#isCaughtUp = true;
     if (this.#state.onCaughtUp(now)) this.#options.wake();
   }

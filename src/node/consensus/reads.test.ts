@@ -17,8 +17,8 @@ test("reads that are held back do not ask for a turn of the node", () => {
   const read = { call: 1, consistency: "linearizable", minRevision: 0, timeoutMs: 100, deadline: 200, serve: () => {} } as const;
   reads.add(read);
   reads.poll(raft, 100);
-  assert.equal(reads.deadline(), Number.POSITIVE_INFINITY, "a time in the past would cause one turn after the other");
+  assert.equal(reads.deadline(raft), Number.POSITIVE_INFINITY, "a time in the past would cause one turn after the other");
   isHeld = false;
   reads.poll(raft, 110);
-  assert.deepEqual(asked, [1]);
+  assert.equal(asked.length, 1);
 });

@@ -2,8 +2,12 @@
  * The reads of this node's callers. All linearizable reads of one turn share one read index (thesis
  * 6.4). Reads that need no round are answered in the turn in which they arrive. Each answer is
  * computed when this node has applied everything that the answer must contain.
+ *
+ * A node that starts may be behind what it served before: its store lags, and entries are applied
+ * before they are synced locally. Recording the applied index would cost reads a sync. Instead the
+ * node requests one read index at startup, and eventual reads wait until that is applied.
  */
-import type { CallId, Consistency } from "../context/boundary.ts";
+import { ANY_STALENESS, type CallId, type Consistency } from "../context/boundary.ts";
 import type { PendingCalls, TurnPart } from "../context/node-part.ts";
 import { EngineError } from "../../errors.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -46,6 +50,12 @@ interface Fresh {
   readonly index: number;
 }
 
+export const NOT_CAUGHT_UP =
+  "This member has not caught up since it started. To read its local state anyway, set stalenessMsMax: Infinity";
+
+/** The id of the request for the first read index. */
+const START_REQUEST = 1;
+
 export class Reads implements TurnPart, PendingCalls {
   readonly #options: ReadsOptions;
   /** Reads that have arrived, or that must be asked for again. */
@@ -55,12 +65,15 @@ export class Reads implements TurnPart, PendingCalls {
   /** Reads that wait until this node has applied an index or a revision. */
   #applying: { readonly read: PendingRead; readonly index: number }[] = [];
   readonly #cancelled = new Set<CallId>();
-  #nextRequest = 1;
+  #nextRequest = START_REQUEST + 1;
   /**
    * Everything that was committed at the time `at` lies at or below `index`. Both clocks are from
    * when the read index was requested.
    */
   #fresh: Fresh = { at: Number.NEGATIVE_INFINITY, wallAt: Number.NEGATIVE_INFINITY, index: 0 };
+  /** The first read index since startup. No earlier process has applied more. */
+  #startIndex: number | undefined;
+  #isStartRequested = false;
   #askAt = 0;
   /**
    * The reads in #arrived wait until the state no longer holds them back. That brings a turn by
@@ -75,13 +88,22 @@ export class Reads implements TurnPart, PendingCalls {
     this.#retryMs = options.retryMs;
   }
 
-  isIdle(): boolean {
-    return this.#arrived.length === 0;
+  /** Whether the state is at least as new as any that this member served before it started. */
+  get hasCaughtUp(): boolean {
+    return this.#startIndex !== undefined && this.#options.applied().index >= this.#startIndex;
+  }
+
+  isIdle(raft: Raft): boolean {
+    return this.#arrived.length === 0 && !this.#needsStartIndex(raft);
   }
 
   /** When the reads have to be asked for again that found no leader. */
-  deadline(): number {
-    return this.#arrived.length > 0 && !this.#isHeld ? this.#askAt : Number.POSITIVE_INFINITY;
+  deadline(raft: Raft): number {
+    return (this.#arrived.length > 0 && !this.#isHeld) || this.#needsStartIndex(raft) ? this.#askAt : Number.POSITIVE_INFINITY;
+  }
+
+  #needsStartIndex(raft: Raft): boolean {
+    return this.#startIndex === undefined && !this.#isStartRequested && raft.leader !== undefined;
   }
 
   add(read: PendingRead): void {
@@ -98,6 +120,10 @@ export class Reads implements TurnPart, PendingCalls {
    * them arrived.
    */
   poll(raft: Raft, now: number): void {
+    if (this.#needsStartIndex(raft) && now >= this.#askAt) {
+      this.#isStartRequested = true;
+      raft.requestRead(START_REQUEST);
+    }
     const held = this.#options.isHeld();
     this.#isHeld = held;
     const linearizable: PendingRead[] = [];
@@ -121,6 +147,11 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   onReadState(state: { readonly requestId: number; readonly index: number | undefined }, now: number): void {
+    this.#startIndex ??= state.index;
+    if (state.requestId === START_REQUEST) {
+      this.#isStartRequested = false;
+      if (state.index === undefined) this.#askAt = now + this.#retryMs;
+    }
     const group = this.#asked.get(state.requestId);
     if (group === undefined) return;
     this.#asked.delete(state.requestId);
@@ -141,7 +172,8 @@ export class Reads implements TurnPart, PendingCalls {
    * is too old. A read that finds none asks for one, as a linearizable read does.
    */
   #isFresh({ stalenessMsMax }: PendingRead, raft: Raft, now: number): boolean {
-    if (stalenessMsMax === undefined) return true;
+    if (stalenessMsMax === undefined) return this.#startIndex !== undefined;
+    if (stalenessMsMax === ANY_STALENESS) return true;
     if (raft.leaseUntil() > now) {
       this.#fresh = { at: now, wallAt: this.#options.wallNow(), index: raft.commitIndex };
       return true;
@@ -150,7 +182,8 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   #freshIndex({ stalenessMsMax }: PendingRead): number {
-    return stalenessMsMax === undefined ? 0 : this.#fresh.index;
+    if (stalenessMsMax === undefined) return this.#startIndex!;
+    return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;
   }
 
   #await(read: PendingRead, index: number): void {
@@ -207,7 +240,10 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   /** `waitedFor` is "queue" if this node has not applied what the answer must contain. */
-  #timedOut({ minRevision, timeoutMs }: PendingRead, waitedFor: "leader" | "quorum" | "queue"): EngineError {
+  #timedOut(
+    { minRevision, timeoutMs, consistency, stalenessMsMax }: PendingRead,
+    waitedFor: "leader" | "quorum" | "queue",
+  ): EngineError {
     const { index, revision } = this.#options.applied();
     const message =
       waitedFor === "leader"
@@ -217,7 +253,8 @@ export class Reads implements TurnPart, PendingCalls {
           : revision < minRevision
             ? `this node has not come to revision ${minRevision} (minRevision) within ${timeoutMs} ms: it is at revision ${revision}`
             : `this node has not applied what the answer must reflect within ${timeoutMs} ms: it is at index ${index} of the log`;
-    return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor });
+    const isEarly = consistency === "eventual" && stalenessMsMax === undefined && !this.hasCaughtUp;
+    return new EngineError("TIMEOUT", isEarly ? `${message}. ${NOT_CAUGHT_UP}` : message, { timeoutMs, waitedFor });
   }
 
   failAll(make: (mayHaveApplied: boolean) => EngineError): void {

@@ -22,6 +22,9 @@ import type { AccountLimit } from "../../core/kv/accounts/account-limits.ts";
 
 export type Consistency = "linearizable" | "lease" | "eventual";
 
+/** As `stalenessMsMax`, this accepts any local state, even before a restarted node has caught up. */
+export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
+
 /**
  * Names one call, or one batch of calls that are answered together. An id is never used twice while
  * the node is open.
@@ -108,6 +111,7 @@ export type ToNode =
       readonly queries: Uint8Array;
       readonly count: number;
       readonly consistency: Consistency;
+      readonly stalenessMsMax?: number | undefined;
       readonly minRevision: number;
       readonly timeoutMs: number;
     }
@@ -281,6 +285,8 @@ export interface NodeStatus {
   readonly leader: string | undefined;
   /** It is true once the leader of this term has committed an entry, and this node knows it. */
   readonly ready: boolean;
+  /** Whether the state is at least as new as any that this member served before it started. */
+  readonly hasCaughtUp?: boolean;
   readonly members: MembersState;
   readonly durable: boolean;
   readonly listening: string | undefined;

@@ -21,9 +21,13 @@ export interface Environment {
   readonly random: Random;
   /**
    * Locks and recovers the data directory. Rejects with IN_USE, CORRUPT, INCOMPATIBLE, NO_SPACE or
-   * DISK_FAILED.
+   * DISK_FAILED. With `isCorrupt` it only locks the directory (Storage.setAside).
    */
-  openStorage(options: { readonly unsafeNoFsync: boolean; onProgress(progress: DiskProgress): void }): Promise<Storage>;
+  openStorage(options: {
+    readonly unsafeNoFsync: boolean;
+    readonly isCorrupt: boolean;
+    onProgress(progress: DiskProgress): void;
+  }): Promise<Storage>;
   /** Returns the IP addresses of this machine. It is absent where no machine has any. */
   readonly machineAddresses?: () => readonly string[];
   /** Listens where the node's options say. Rejects with IN_USE if the port is taken. */

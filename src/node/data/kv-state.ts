@@ -344,7 +344,7 @@ export class KvState implements ReplicatedState {
     if (!(Math.abs(offset - this.#wallOffset) <= SUSPENSION_MS)) this.#wallOffset = offset;
     table.setShared(SHARED_WALL_OFFSET, this.#wallOffset);
     table.setShared(SHARED_ALONE, raft.isAlone ? 1 : 0);
-    table.setShared(SHARED_OPEN, 1);
+    table.setShared(SHARED_OPEN, this.#caughtUp ? 1 : 0);
   }
   /**
    * A watch that begins now must not tell what a reopened node still has to apply. So it waits

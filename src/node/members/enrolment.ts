@@ -7,6 +7,7 @@ import { asEngineError, EngineError } from "../../errors.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { NodePart } from "../context/node-part.ts";
 import { decodeFoundingQuestion, encodeFoundingAnswer } from "../frames/founding-frames.ts";
+import type { Corruption } from "./corrupt-member.ts";
 import type { FoundingReport } from "./founding-report.ts";
 import { answerWaiting, Founding } from "./founding.ts";
 import { encodeIdentity } from "./identity.ts";
@@ -19,6 +20,8 @@ export interface EnrolmentParts {
   readonly report: FoundingReport;
   readonly links: LinkProblems;
   readonly lostDisks: LostDisks;
+  /** Why the data directory could not be recovered, if this node replaces its member. */
+  readonly corruption: Corruption | undefined;
   /** Is called when a step of the founding is on the disk. */
   onSaved(identity: Identity): void;
   /** Is called once, when the node is a member and has its log. */
@@ -156,6 +159,13 @@ export class Enrolment implements NodePart {
         "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";
       this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#context.identity.name } });
     }
+    const { corruption } = this.#parts;
+    if (corruption !== undefined) {
+      const message =
+        "the data directory is corrupt; its files stay in place until a quorum of the other members admits a replacement";
+      const fields = { name: this.#context.identity.name, reason: corruption.message };
+      this.#context.post({ kind: "log", level: "error", message, fields });
+    }
     this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, founding }) => {
       // What is written may make this member active in a new cluster. If it does not, others refuse
       // this member again, and it joins again.
@@ -177,11 +187,20 @@ export class Enrolment implements NodePart {
       };
       // An active member must have a log, so the log comes first.
       const begin = async (): Promise<void> => {
+        if (corruption !== undefined) await this.#setAside();
         const log = await foundLog(this.#context.storage, identity);
         await this.#context.storage.saveIdentity(encodeIdentity(identity));
         if (this.#context.phase === "open") this.#parts.onActive(identity, log);
       };
       begin().catch((error: unknown) => this.#context.fail(asEngineError(error)));
     });
+  }
+
+  async #setAside(): Promise<void> {
+    const { storage, identity, post } = this.#context;
+    const subdirectory = `corrupt-${identity.memberId}`;
+    await storage.setAside!(subdirectory, encodeIdentity(identity));
+    const message = "moved the corrupt files to a subdirectory of the data directory; recovering from the other members";
+    post({ kind: "log", level: "warn", message, fields: { name: identity.name, subdirectory } });
   }
 }

@@ -45,9 +45,11 @@ export async function recoverMember(
   if (identity.restored !== undefined && log?.base.lastIncludedIndex !== identity.restored.index)
     throw unfinishedRestore(identity.restored);
   // A member that is not active has no entries and has not voted.
-  if (log !== undefined && (log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))
+  const hasData = storage.store !== undefined && identity.restored === undefined;
+  if (log !== undefined && (hasData || log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))
     throw lost("identity", "the member has taken part, and its identity is of before that");
-  const hasOthers = options.join.length > 0 || Object.keys(options.bootstrap ?? {}).some((name) => name !== identity.name);
+  const hasOthers =
+    options.join.length > 0 || Object.keys(options.bootstrap ?? identity.bootstrap ?? {}).some((name) => name !== identity.name);
   if (identity.phase === "joining" && !hasOthers && (identity.removedFrom ?? []).length === 0)
     throw invalidArgument("join", "the data directory was made to join a cluster, and has not done so yet: say whom to ask");
   // This node was founded alone, so it waits for nobody.
@@ -119,22 +121,6 @@ async function beginIdentity(storage: Storage, options: NodeOptions, random: Ran
 }
 
 /**
- * Adds advice to an error about CORRUPT files if `unsafeNoFsync` can be the reason. After a power
- * cut, data that were not synced may be lost or incomplete. The member must not begin anew by
- * itself under its old name. It may have voted, or have acknowledged entries that only one other
- * member has. Another vote, given without knowing of them, could lose them.
- */
-export function explainUnsynced(error: unknown, { unsafeNoFsync, peer }: NodeOptions): unknown {
-  if (!unsafeNoFsync || !EngineError.is(error, "CORRUPT")) return error;
-  const advice =
-    peer === undefined
-      ? "restore a backup, or begin anew with an empty directory"
-      : 'the other members go on without this one; to have it back, move the directory away, and say ifWiped: "replace"';
-  const message = `${error.message}. Its directory was written with unsafeNoFsync, and a power cut can leave it so: ${advice}`;
-  return new EngineError("CORRUPT", message, error.details, { mayHaveApplied: error.mayHaveApplied, cause: error });
-}
-
-/**
  * Begins the log of a new member with the founding configuration. After a crash, it may have been
  * begun already. It may even have been begun with an earlier founding that another one has replaced
  * meanwhile:
@@ -175,6 +161,8 @@ export async function readClockMark(storage: Storage, log: RecoveredLog): Promis
   return termStart === undefined ? undefined : markOf(termStart);
 }
 
+export const RESTORED_LOG = "the log of a restored backup";
+
 function unfinishedRestore({ lostCluster }: RestoredBackup): EngineError {
   const found = `a ${lostCluster === undefined ? "restore" : "recovery"} that was not finished, or has lost its log`;
   const advice =
@@ -184,19 +172,20 @@ function unfinishedRestore({ lostCluster }: RestoredBackup): EngineError {
   return new EngineError("CORRUPT", `the data directory holds ${found}: ${advice}`, {
     path: "log",
     offset: 0,
-    expected: "the log of a restored backup",
+    expected: RESTORED_LOG,
     found,
   });
 }
 
-function stateKind(options: NodeOptions): "user" | undefined {
+export function stateKind(options: NodeOptions): "user" | undefined {
   return options.stateMachine === undefined ? undefined : "user";
 }
 
 function lost(what: string, found: string): EngineError {
-  return new EngineError(
-    "CORRUPT",
-    `the data directory is not whole: ${found}. Votes of a member that has forgotten could undo acknowledged writes: put the directory back as it was, or take an empty one and say ifWiped: "replace", or restore a backup on all members`,
-    { path: what, offset: 0, expected: "identity and log of one member", found },
-  );
+  return new EngineError("CORRUPT", `the data directory is incomplete: ${found}`, {
+    path: what,
+    offset: 0,
+    expected: "identity and log of one member",
+    found,
+  });
 }

@@ -1,4 +1,5 @@
 /** Reads keys, ranges and leases from etcd, and packs the answers. */
+import { ANY_STALENESS } from "../../node/context/boundary.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
 import { ByteWriter, compareBytes } from "../../core/bytes.ts";
@@ -21,7 +22,7 @@ export const ETCD_PAGE_KEYS = 500;
  */
 async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, stalenessMsMax }: Freshness): Promise<boolean> {
   while (etcd.connection.revision < minRevision && (await etcd.revision()) < minRevision) await etcd.pause();
-  return consistency === "eventual" && stalenessMsMax === undefined;
+  return consistency === "eventual" && (stalenessMsMax ?? ANY_STALENESS) === ANY_STALENESS;
 }
 
 export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise<FromNode> {

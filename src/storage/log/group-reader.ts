@@ -4,22 +4,17 @@
  * once. The same memory is used for the next group, which saves work for the garbage collector.
  */
 import type { FileSystem } from "../../host/file-system.ts";
-import { GROUP_HEADER_BYTES, readGroupHeader, verifyGroup } from "./log-format.ts";
+import { GROUP_HEADER_BYTES, GroupBuffer, decodeGroup, readGroupHeader, storedBytes, verifyGroup } from "./log-format.ts";
 import { describeBytes, type Segment } from "./segment.ts";
 import { corrupt } from "../storage-failure.ts";
-
-/**
- * This much memory is kept from one group to the next. The disk joins appends to groups of about
- * this length.
- */
-const READ_BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 
 export class GroupReader {
   readonly #fileSystem: FileSystem;
   readonly #header = new Uint8Array(GROUP_HEADER_BYTES);
-  #buffer = new Uint8Array(0);
-  /** The length of the group in the buffer. It is 0 if there is none. */
-  #bytes = 0;
+  readonly #stored = new GroupBuffer();
+  readonly #decoded = new GroupBuffer();
+  /** The group that was read last. */
+  #group: Uint8Array | undefined;
   #nonce = 0;
   #segment = 0;
   #offset = 0;
@@ -34,22 +29,22 @@ export class GroupReader {
    */
   read(segment: Segment, offset: number): Uint8Array {
     // The group in memory is still correct, because no place of a segment is written twice.
-    const isKept =
-      this.#bytes > 0 && this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
-    if (isKept) return this.#buffer.subarray(0, this.#bytes);
-    this.#bytes = 0;
+    const isSame = this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
+    if (isSame && this.#group !== undefined) return this.#group;
+    this.#group = undefined;
     const file = segment.file ?? this.#fileSystem.open(segment.path, "read");
     try {
       file.read(this.#header, offset);
       const header = readGroupHeader(this.#header);
       const bad = (): Error =>
         corrupt({ path: segment.path, offset, expected: "the group written here", found: describeBytes(this.#header) });
-      const length = GROUP_HEADER_BYTES + (header?.recordBytes ?? 0);
-      if (header === undefined || offset + length > segment.usedBytes) throw bad();
-      const group = this.#room(length);
-      file.read(group, offset);
+      const length = storedBytes(segment.version, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
+      if (header?.version !== segment.version || offset + length > segment.usedBytes) throw bad();
+      const stored = this.#stored.take(length);
+      file.read(stored, offset);
+      const group = decodeGroup(header, stored, this.#decoded);
       if (!verifyGroup({ segment: segment.number, nonce: segment.nonce, offset }, group)) throw bad();
-      this.#bytes = length;
+      this.#group = group;
       this.#segment = segment.number;
       this.#nonce = segment.nonce;
       this.#offset = offset;
@@ -57,11 +52,5 @@ export class GroupReader {
     } finally {
       if (segment.file === undefined) file.close();
     }
-  }
-
-  #room(bytes: number): Uint8Array {
-    const isTooLarge = this.#buffer.byteLength > READ_BUFFER_BYTES_MAX && bytes <= READ_BUFFER_BYTES_MAX;
-    if (bytes > this.#buffer.byteLength || isTooLarge) this.#buffer = new Uint8Array(bytes);
-    return this.#buffer.subarray(0, bytes);
   }
 }

@@ -16,7 +16,15 @@
  */
 import type { Entry } from "../../core/raft/entry.ts";
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
-import { GROUP_HEADER_BYTES, RECORD_ENTRY, roundUpToSector, sealGroup, writeRecordHeader } from "./log-format.ts";
+import {
+  GROUP_HEADER_BYTES,
+  GroupBuffer,
+  RECORD_ENTRY,
+  encodeGroup,
+  roundUpToSector,
+  storedBytes,
+  writeRecordHeader,
+} from "./log-format.ts";
 import { checkThere } from "./segment.ts";
 
 /** The space that is lent: from `offset` up to `end` in the segment that is in use. */
@@ -24,6 +32,7 @@ export interface LogTail {
   readonly path: string;
   readonly segment: number;
   readonly nonce: number;
+  readonly version: number;
   readonly offset: number;
   readonly end: number;
   /** The number of the last group before `offset`. */
@@ -82,6 +91,7 @@ export class LentTail {
   readonly #send: SendReport;
   readonly #buffer = new Uint8Array(GROUP_BYTES_MAX);
   readonly #view = new DataView(this.#buffer.buffer);
+  readonly #encoded = new GroupBuffer();
   #loan: Loan | undefined;
   #unreportedBytes = 0;
   /** Counts the ends of loans. An answer to a report from before the last end lends nothing. */
@@ -117,10 +127,11 @@ export class LentTail {
    */
   write(entries: readonly Entry[], recordBytes: number): boolean {
     const loan = this.#loan;
-    const bytes = roundUpToSector(GROUP_HEADER_BYTES + recordBytes);
-    if (loan === undefined || loan.offset + bytes > loan.end) return false;
+    if (loan === undefined) return false;
+    const bytes = roundUpToSector(storedBytes(loan.tail.version, GROUP_HEADER_BYTES + recordBytes));
+    if (loan.offset + bytes > loan.end) return false;
     const { fileSystem } = this.#host;
-    const group = this.#seal(loan, entries);
+    const group = this.#encode(loan, entries);
     const began = this.#host.now();
     try {
       loan.file ??= fileSystem.open(loan.tail.path, "write");
@@ -163,16 +174,16 @@ export class LentTail {
     this.#backoffUntil = this.#host.now() + BACKOFF_MS;
   }
 
-  #seal({ tail, offset, groupNumber }: Loan, entries: readonly Entry[]): Uint8Array {
+  #encode({ tail, offset, groupNumber }: Loan, entries: readonly Entry[]): Uint8Array {
     let at = GROUP_HEADER_BYTES;
     for (const { record } of entries) {
       at = writeRecordHeader(this.#view, at, { kind: RECORD_ENTRY, bytes: record.byteLength });
       this.#buffer.set(record, at);
       at += record.byteLength;
     }
-    const group = this.#buffer.subarray(0, at);
-    sealGroup({ place: { segment: tail.segment, nonce: tail.nonce, offset }, kind: "data", number: groupNumber + 1 }, [group]);
-    return group;
+    const place = { segment: tail.segment, nonce: tail.nonce, offset };
+    const group = { place, kind: "data", number: groupNumber + 1, version: tail.version } as const;
+    return encodeGroup(group, [this.#buffer.subarray(0, at)], this.#encoded);
   }
 
   #report(failure: TailReport["failure"]): void {

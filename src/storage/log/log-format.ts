@@ -17,14 +17,26 @@
  *   24  u32  nonce of the segment
  *   28  u32  zero
  *
- * The header and the CRC stay the same in all later versions. Only the meaning of the records may
- * change. So an old version can tell a newer format from a damaged file.
+ * From version 2 on, a group is stored in pieces of 504 bytes, and each sector ends with a stamp:
+ *
+ *   504  u32  nonce of the segment
+ *   508  u32  nonce XOR a hash of the sector's position; complemented in the group's last sector
+ *
+ * Stamps tell a torn write from corruption. A sector is written atomically, so after a power loss it
+ * either has this segment's stamp or is unwritten: all zeros, or stamped for the segment whose file
+ * was recycled. Anything else is damage.
+ *
+ * The header, the CRC and the stamps stay the same in all later versions. Only the meaning of the
+ * records may change, so that an old version can tell a newer format from a damaged file.
  */
 import { encodeJson } from "../../host/text.ts";
 import { crc32 } from "node:zlib";
 
 export const SECTOR_BYTES = 512;
-export const LOG_FORMAT_VERSION = 1;
+export const LOG_FORMAT_VERSION = 2;
+/** The version without stamps. Record stores use it, and so do logs below STAMPS_LEVEL. */
+export const UNSTAMPED_VERSION = 1;
+const STAMP_AT = SECTOR_BYTES - 8;
 export const GROUP_HEADER_BYTES = 32;
 export const LOG_RECORD_HEADER_BYTES = 8;
 /**
@@ -61,6 +73,14 @@ export interface GroupHeader {
   readonly recordBytes: number;
 }
 
+export interface NewGroup {
+  readonly place: GroupPlace;
+  readonly kind: GroupKind;
+  readonly number: number;
+  /** Default: UNSTAMPED_VERSION. */
+  readonly version?: number;
+}
+
 /** The checksum begins with the place, in 16 bytes, and the header without its CRC. */
 const SALT_BYTES = 16;
 const salted = new Uint8Array(SALT_BYTES + GROUP_HEADER_BYTES);
@@ -75,20 +95,12 @@ function checksumBegin(place: GroupPlace, group: Uint8Array): number {
   return crc32(salted);
 }
 
-/**
- * Writes the header at the start of `parts[0]`. The records are the rest of `parts[0]` and all of
- * the other parts, in this order.
- */
-export function sealGroup(
-  group: { readonly place: GroupPlace; readonly kind: GroupKind; readonly number: number },
-  parts: readonly Uint8Array[],
-): void {
-  const first = parts[0]!;
-  const view = new DataView(first.buffer, first.byteOffset, GROUP_HEADER_BYTES);
-  let recordBytes = -GROUP_HEADER_BYTES;
-  for (const part of parts) recordBytes += part.byteLength;
+/** Writes the header at the start of `bytes`. The records follow it. */
+export function sealGroup(group: NewGroup, bytes: Uint8Array): void {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, GROUP_HEADER_BYTES);
+  const recordBytes = bytes.byteLength - GROUP_HEADER_BYTES;
   view.setUint32(0, MAGIC, true);
-  view.setUint8(4, LOG_FORMAT_VERSION);
+  view.setUint8(4, group.version ?? UNSTAMPED_VERSION);
   view.setUint8(5, group.kind === "head" ? 1 : 2);
   view.setUint16(6, 0, true);
   view.setUint32(8, recordBytes, true);
@@ -96,10 +108,101 @@ export function sealGroup(
   view.setFloat64(16, group.number, true);
   view.setUint32(24, group.place.nonce, true);
   view.setUint32(28, 0, true);
-  let checksum = checksumBegin(group.place, first);
-  checksum = crc32(first.subarray(GROUP_HEADER_BYTES), checksum);
-  for (let at = 1; at < parts.length; at++) checksum = crc32(parts[at]!, checksum);
-  view.setUint32(12, checksum, true);
+  view.setUint32(12, crc32(bytes.subarray(GROUP_HEADER_BYTES), checksumBegin(group.place, bytes)), true);
+}
+
+/** Larger buffers are not retained. The disk thread joins appends into groups of about 4 MiB. */
+const RETAINED_BYTES_MAX = 5 * 1024 * 1024;
+
+/** Reusable memory for one group at a time. */
+export class GroupBuffer {
+  #memory = new Uint8Array(0);
+
+  /** Returns a view that is valid until the next call. Its content is undefined. */
+  take(bytes: number): Uint8Array {
+    if (bytes > RETAINED_BYTES_MAX) return new Uint8Array(bytes);
+    if (bytes > this.#memory.byteLength) this.#memory = new Uint8Array(Math.min(bytes * 2, RETAINED_BYTES_MAX));
+    return this.#memory.subarray(0, bytes);
+  }
+}
+
+/** Returns the number of bytes that are written for a group of this length, header included. */
+export function storedBytes(version: number, groupBytes: number): number {
+  return version === UNSTAMPED_VERSION ? groupBytes : Math.ceil(groupBytes / STAMP_AT) * SECTOR_BYTES;
+}
+
+/**
+ * Joins the parts of a group, seals it and stamps its sectors. The first part begins with space for
+ * the header. Returns the bytes to write, in memory from `buffer`.
+ */
+export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Array[], buffer: GroupBuffer): Uint8Array {
+  let bytes = 0;
+  for (const part of parts) bytes += part.byteLength;
+  const stored = buffer.take(storedBytes(group.version, bytes));
+  let at = 0;
+  for (const part of parts) {
+    stored.set(part, at);
+    at += part.byteLength;
+  }
+  sealGroup(group, stored.subarray(0, bytes));
+  if (group.version === UNSTAMPED_VERSION) return stored;
+  stored.fill(0, bytes);
+  const view = new DataView(stored.buffer, stored.byteOffset, stored.byteLength);
+  const { nonce, offset } = group.place;
+  const last = stored.byteLength / SECTOR_BYTES - 1;
+  // Backwards, so that no piece is overwritten before it has moved.
+  for (let sector = last; sector >= 0; sector--) {
+    const start = sector * SECTOR_BYTES;
+    if (sector > 0) stored.copyWithin(start, sector * STAMP_AT, (sector + 1) * STAMP_AT);
+    const check = nonce ^ positionHash(offset + start);
+    view.setUint32(start + STAMP_AT, nonce, true);
+    view.setInt32(start + STAMP_AT + 4, sector === last ? ~check : check, true);
+  }
+  return stored;
+}
+
+/**
+ * Removes the stamps from the group at the start of `stored`, which is left unchanged. The result is
+ * a view of `stored` or memory from `buffer`. It is not verified.
+ */
+export function decodeGroup(header: GroupHeader, stored: Uint8Array, buffer: GroupBuffer): Uint8Array {
+  const bytes = GROUP_HEADER_BYTES + header.recordBytes;
+  if (header.version === UNSTAMPED_VERSION || bytes <= STAMP_AT) return stored.subarray(0, bytes);
+  const group = buffer.take(storedBytes(header.version, bytes));
+  group.set(stored.subarray(0, group.byteLength));
+  for (let sector = 1; sector * STAMP_AT < bytes; sector++)
+    group.copyWithin(sector * STAMP_AT, sector * SECTOR_BYTES, sector * SECTOR_BYTES + STAMP_AT);
+  return group.subarray(0, bytes);
+}
+
+function positionHash(offset: number): number {
+  return Math.imul(offset / SECTOR_BYTES + 1, 0x9e3779b1);
+}
+
+/** "written" and "last" are sectors of this segment, and "last" ends a group. */
+export type SectorState = "written" | "last" | "unwritten" | "damaged";
+
+/**
+ * Classifies the sector at `place` in a stamped segment. `sector` is short at the end of the file. A
+ * single flipped bit never turns one valid stamp into another.
+ */
+export function sectorState(place: Omit<GroupPlace, "segment">, sector: Uint8Array): SectorState {
+  if (sector.every((byte) => byte === 0)) return "unwritten";
+  if (sector.byteLength < SECTOR_BYTES) return "damaged";
+  const view = new DataView(sector.buffer, sector.byteOffset, SECTOR_BYTES);
+  const nonce = view.getUint32(STAMP_AT, true);
+  const flag = view.getInt32(STAMP_AT + 4, true) ^ nonce ^ positionHash(place.offset);
+  if (flag !== 0 && flag !== ~0) return "damaged";
+  if (nonce !== place.nonce) return "unwritten";
+  return flag === 0 ? "written" : "last";
+}
+
+/** Returns the end of the last sector in `sectors` whose stamp has this nonce, or 0. */
+export function stampedBytes(nonce: number, sectors: Uint8Array): number {
+  const view = new DataView(sectors.buffer, sectors.byteOffset, sectors.byteLength);
+  let end = wholeSectors(sectors.byteLength);
+  while (end > 0 && view.getUint32(end - SECTOR_BYTES + STAMP_AT, true) !== nonce) end -= SECTOR_BYTES;
+  return end;
 }
 
 /**

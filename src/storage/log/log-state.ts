@@ -6,6 +6,7 @@
  */
 import { decodeJson, encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
+import { entryFeatureLevel } from "../../core/raft/entry.ts";
 import { withFeatureLevel, type SnapshotMeta } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";
 import { TermRuns } from "./term-runs.ts";
@@ -56,6 +57,8 @@ export class LogState {
   firstIndex: number;
   lastIndex: number;
   terms: TermRuns;
+  /** The feature level of the last entry. */
+  #entryLevel = 1;
 
   constructor(head: SegmentHead) {
     this.base = head.base;
@@ -95,6 +98,7 @@ export class LogState {
           if (index <= this.lastIndex || term !== before) this.terms.append(index, term);
         }
         this.lastIndex = index;
+        this.#entryLevel = entryFeatureLevel(bytes, from);
         observer?.onEntry({ index, bytes, offset: from, end });
       } else if (kind === RECORD_VOTE) {
         const vote = readVote(bytes.subarray(from, end));
@@ -110,6 +114,11 @@ export class LogState {
       at = end;
     }
     return lowest;
+  }
+
+  /** The level never decreases along the log, so this is the highest one in it. */
+  get featureLevel(): number {
+    return Math.max(this.#entryLevel, this.base.meta.configuration.featureLevel);
   }
 
   get lastTerm(): number {

@@ -5,7 +5,7 @@
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
-import { RECORD_HEAD, jsonGroup, roundUpToSector, sealGroup } from "./log-format.ts";
+import { GroupBuffer, RECORD_HEAD, encodeGroup, jsonGroup, roundUpToSector } from "./log-format.ts";
 import type { SegmentHead } from "./log-state.ts";
 import { segmentPath, type Segment } from "./segment.ts";
 import { isNoSpace } from "../storage-failure.ts";
@@ -27,6 +27,7 @@ export const HEAD_TEMP_NAME = "head.tmp";
 export interface NewSegment<Head extends { readonly segment: number }> {
   readonly head: Head;
   readonly groupNumber: number;
+  readonly version: number;
   /** The path of a file that becomes the segment. If it is undefined, a new file is made. */
   readonly from?: string | undefined;
   /**
@@ -41,7 +42,7 @@ export function createSegment(options: SegmentLogOptions, made: NewSegment<Segme
   const { head } = made;
   const path = segmentPath(options.directory, head.segment);
   const file = createSegmentFile(options, { ...made, head: { ...head, writtenBy: VERSION } }, { path, kind: RECORD_HEAD });
-  return { ...file, head, mayBeFirst: true };
+  return { ...file, version: made.version, head, mayBeFirst: true };
 }
 
 /** Creates the file of a segment, whose head is a record of the given kind. */
@@ -57,8 +58,13 @@ export function createSegmentFile<Head extends { readonly segment: number }>(
   const file = fileSystem.open(temporary, made.from === undefined ? "create" : "write");
   try {
     const nonce = options.random.uint32();
-    const group = jsonGroup(kind, made.head);
-    sealGroup({ place: { segment: number, nonce, offset: 0 }, kind: "head", number: made.groupNumber }, [group]);
+    const place = { segment: number, nonce, offset: 0 };
+    const { groupNumber, version } = made;
+    const group = encodeGroup(
+      { place, kind: "head", number: groupNumber, version },
+      [jsonGroup(kind, made.head)],
+      new GroupBuffer(),
+    );
     file.write(group, 0);
     const headBytes = roundUpToSector(group.byteLength);
     const usedBytes = made.fill?.(file, { segment: number, nonce, offset: headBytes }) ?? headBytes;

@@ -16,6 +16,7 @@
  * giveRoom() gives a quarter of the reserved space back to the disk. The record store can then be
  * written, and after that old segments can be removed.
  */
+import { STAMPS_LEVEL } from "../../core/levels.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { assertInvariant } from "../../errors.ts";
 import { FileError, type FileHandle } from "../../host/file-system.ts";
@@ -23,18 +24,23 @@ import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
 import {
   GROUP_HEADER_BYTES,
+  GroupBuffer,
+  LOG_FORMAT_VERSION,
   RECORD_BASE,
   RECORD_ENTRY,
   LOG_RECORD_HEADER_BYTES,
+  UNSTAMPED_VERSION,
+  decodeGroup,
+  encodeGroup,
   jsonGroup,
   readGroupHeader,
   roundUpToSector,
-  sealGroup,
+  storedBytes,
   verifyGroup,
   wholeSectors,
 } from "./log-format.ts";
 import { LogState, type LogBase, type SegmentHead } from "./log-state.ts";
-import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
+import { createSegment, type NewSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import type { LogTail, TailReport } from "./lent-tail.ts";
 import { checkThere, cutTail, noteFirstIndex, type Segment } from "./segment.ts";
 import { corrupt, isNoSpace } from "../storage-failure.ts";
@@ -74,6 +80,7 @@ export class SegmentLog {
   readonly #groups: GroupReader;
   /** The buffer in which read() collects entries, and into which lent groups are read. */
   #slice = new Uint8Array(0);
+  readonly #buffer = new GroupBuffer();
   #groupNumber: number;
   /** The file of the last segment is written up to this offset, with groups or zeros. */
   #zeroedTo: number;
@@ -127,7 +134,7 @@ export class SegmentLog {
       vote: { term: 0, votedFor: null },
       base,
     };
-    const segment = createSegment(options, { head, groupNumber: 1 });
+    const segment = createSegment(options, { head, groupNumber: 1, version: versionAt(base.meta.configuration.featureLevel) });
     return new SegmentLog(options, {
       state: new LogState(head),
       index: new GroupIndex(),
@@ -143,6 +150,11 @@ export class SegmentLog {
 
   get #current(): Segment {
     return this.#segments[this.#segments.length - 1]!;
+  }
+
+  /** The number of the last group. It never decreases, not even across restarts. */
+  get groupNumber(): number {
+    return this.#groupNumber;
   }
 
   /** Tells whether nothing has been written since the log was founded. */
@@ -200,8 +212,7 @@ export class SegmentLog {
 
   /**
    * Writes one group and syncs it. All parts become durable together, in their order. Each part
-   * begins with GROUP_HEADER_BYTES of free space, where the log may write a header. Its records
-   * follow.
+   * begins with GROUP_HEADER_BYTES of unused space, and its records follow.
    */
   append(parts: readonly Uint8Array[]): void {
     const joined = parts.map((part, at) => (at === 0 ? part : part.subarray(GROUP_HEADER_BYTES)));
@@ -216,9 +227,10 @@ export class SegmentLog {
     if (bytes > 0) this.#adopt(bytes);
     if (failure !== undefined) this.#leaveSegment(new FileError(failure));
     if (this.#full) return undefined;
-    const { path, number: segment, nonce, usedBytes: offset } = this.#current;
+    this.#upgradeFormat();
+    const { path, number: segment, nonce, version, usedBytes: offset } = this.#current;
     const end = Math.min(this.#zeroedTo, this.#options.segmentBytes);
-    return { path, segment, nonce, offset, end, groupNumber: this.#groupNumber };
+    return { path, segment, nonce, version, offset, end, groupNumber: this.#groupNumber };
   }
 
   #adopt(bytes: number): void {
@@ -228,14 +240,15 @@ export class SegmentLog {
     for (let at = 0; at < bytes;) {
       const offset = current.usedBytes;
       const header = readGroupHeader(groups.subarray(at));
-      const group = groups.subarray(at, at + GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
-      const place = { segment: current.number, nonce: current.nonce, offset };
-      if (header?.number !== this.#groupNumber + 1 || !verifyGroup(place, group))
+      const length = roundUpToSector(storedBytes(current.version, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0)));
+      const isNext = header?.number === this.#groupNumber + 1 && at + length <= bytes;
+      const group = isNext ? decodeGroup(header, groups.subarray(at), this.#buffer) : undefined;
+      if (group === undefined || !verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
         throw corrupt({ path: current.path, offset, expected: "the group written here", found: "other bytes" });
       this.#groupNumber++;
       this.#fold(group, GROUP_HEADER_BYTES, current, offset);
-      at += roundUpToSector(group.byteLength);
-      current.usedBytes += roundUpToSector(group.byteLength);
+      at += length;
+      current.usedBytes += length;
     }
   }
 
@@ -463,18 +476,35 @@ export class SegmentLog {
     this.#spareFile?.close();
   }
 
+  /**
+   * Starts a stamped segment once the cluster's feature level rules out a downgrade. The spares go
+   * first, because recovery would take their unstamped content for damage.
+   */
+  #upgradeFormat(): void {
+    const version = versionAt(this.#state.featureLevel);
+    if (this.#current.version >= version || this.#full) return;
+    const { fileSystem, directory } = this.#options;
+    this.#closeSpare();
+    for (const name of [SPARE_NAME, SPARE_NEXT_NAME]) fileSystem.remove(`${directory}/${name}`);
+    this.#spareBytes = 0;
+    this.#hasNextSpare = false;
+    this.#roll(this.#nextHead(), version);
+  }
+
   #writeGroup(parts: readonly Uint8Array[]): void {
+    this.#upgradeFormat();
     let bytes = 0;
     for (const part of parts) bytes += part.byteLength;
     const current = this.#current;
     const fresh = current.usedBytes === current.headBytes;
     // A group that is longer than a segment gets a segment of its own.
-    if (current.usedBytes + bytes > this.#options.segmentBytes && !fresh) this.#roll(this.#nextHead());
+    const end = current.usedBytes + storedBytes(current.version, bytes);
+    if (end > this.#options.segmentBytes && !fresh) this.#roll(this.#nextHead());
     try {
-      this.#writeInto(this.#current, parts, bytes);
+      this.#writeInto(this.#current, parts);
     } catch (error) {
       this.#leaveSegment(error);
-      this.#writeInto(this.#current, parts, bytes);
+      this.#writeInto(this.#current, parts);
     }
   }
 
@@ -487,16 +517,13 @@ export class SegmentLog {
     this.#roll(this.#nextHead());
   }
 
-  #writeInto(current: Segment, parts: readonly Uint8Array[], bytes: number): void {
+  #writeInto(current: Segment, parts: readonly Uint8Array[]): void {
     const offset = current.usedBytes;
     const number = this.#groupNumber + 1;
-    sealGroup({ place: { segment: current.number, nonce: current.nonce, offset }, kind: "data", number }, parts);
+    const place = { segment: current.number, nonce: current.nonce, offset };
+    const stored = encodeGroup({ place, kind: "data", number, version: current.version }, parts, this.#buffer);
     const file = current.file!;
-    let position = offset;
-    for (const part of parts) {
-      file.write(part, position);
-      position += part.byteLength;
-    }
+    file.write(stored, offset);
     const began = this.#options.now();
     file.dataSync();
     this.syncMs = this.#options.now() - began;
@@ -504,8 +531,8 @@ export class SegmentLog {
     this.syncTotalMs += this.syncMs;
     checkThere(this.#options.fileSystem, current.path);
     this.#groupNumber = number;
-    current.usedBytes = offset + roundUpToSector(bytes);
-    current.fileBytes = Math.max(current.fileBytes, position);
+    current.usedBytes = offset + roundUpToSector(stored.byteLength);
+    current.fileBytes = Math.max(current.fileBytes, offset + stored.byteLength);
     this.#zeroedTo = Math.max(this.#zeroedTo, current.usedBytes);
     for (let at = 0; at < parts.length; at++) this.#fold(parts[at]!, at === 0 ? GROUP_HEADER_BYTES : 0, current, offset);
   }
@@ -529,10 +556,10 @@ export class SegmentLog {
     this.#index.push(first, { segment: segment.number, offset });
   }
 
-  #roll(head: SegmentHead): void {
+  #roll(head: SegmentHead, version = this.#current.version): void {
     const previous = this.#current;
     const groupNumber = this.#groupNumber + 1;
-    const segment = this.#createSegment(head, groupNumber);
+    const segment = this.#createSegment({ head, groupNumber, version });
     this.#groupNumber = groupNumber;
     this.#segments.push(segment);
     this.#zeroedTo = segment.fileBytes;
@@ -543,18 +570,18 @@ export class SegmentLog {
   }
 
   /** Uses the spare if it is complete, or if there is no space for another segment. */
-  #createSegment(head: SegmentHead, groupNumber: number): Segment {
+  #createSegment(made: NewSegment<SegmentHead>): Segment {
     const { segmentBytes, directory, fileSystem } = this.#options;
     if (this.#spareBytes < segmentBytes && !(this.#full && this.#spareBytes > 0)) {
       try {
-        return createSegment(this.#options, { head, groupNumber });
+        return createSegment(this.#options, made);
       } catch (error) {
         if (!isNoSpace(error) || this.#spareBytes === 0) throw error;
         this.#full = true;
       }
     }
     this.#closeSpare();
-    const segment = createSegment(this.#options, { head, groupNumber, from: `${directory}/${SPARE_NAME}` });
+    const segment = createSegment(this.#options, { ...made, from: `${directory}/${SPARE_NAME}` });
     this.#spareBytes = this.#nextSpareBytes;
     if (this.#hasNextSpare) fileSystem.rename(`${directory}/${SPARE_NEXT_NAME}`, `${directory}/${SPARE_NAME}`);
     this.#hasNextSpare = false;
@@ -566,7 +593,8 @@ export class SegmentLog {
     for (const segment of this.#segments.splice(0, count)) {
       segment.file?.close();
       // If the disk is full, the space must be freed.
-      if (!this.#full && !this.#hasNextSpare && segment.fileBytes === segmentBytes) {
+      const isReusable = segment.fileBytes === segmentBytes && segment.version === this.#current.version;
+      if (!this.#full && !this.#hasNextSpare && isReusable) {
         fileSystem.rename(segment.path, `${directory}/${SPARE_NEXT_NAME}`);
         this.#hasNextSpare = true;
       } else fileSystem.remove(segment.path);
@@ -581,6 +609,10 @@ export class SegmentLog {
     assertInvariant(segment !== undefined, "the index names segments that are there");
     return segment;
   }
+}
+
+function versionAt(featureLevel: number): number {
+  return featureLevel >= STAMPS_LEVEL ? LOG_FORMAT_VERSION : UNSTAMPED_VERSION;
 }
 
 /**

@@ -1,13 +1,24 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { crc32 } from "node:zlib";
-import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL, STAMPS_LEVEL } from "../../core/levels.ts";
 import { sealEntry, type Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import type { SectorFate, SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
-import { GROUP_HEADER_BYTES, SECTOR_BYTES, readGroupHeader } from "./log-format.ts";
-import { DIRECTORY, entry, meta, newSim, openSim, plain, readAll, seededRandom } from "../test/fixture.ts";
+import {
+  GROUP_HEADER_BYTES,
+  GroupBuffer,
+  LOG_FORMAT_VERSION,
+  SECTOR_BYTES,
+  encodeGroup,
+  readGroupHeader,
+  storedBytes,
+} from "./log-format.ts";
+import { entry, meta, nameImage, newSim, openSim, plain, readAll, seededRandom } from "../test/fixture.ts";
+import { PartWriter } from "../records/store-format.ts";
 import { VERSION } from "../../version.ts";
+
+/** The bytes of a sector that precede its stamp. */
+const PIECE_BYTES = SECTOR_BYTES - 8;
 
 interface Written {
   readonly fileSystem: SimFileSystem;
@@ -25,9 +36,14 @@ function groupsOf(fileSystem: SimFileSystem, path: string): { offset: number; by
     const header = readGroupHeader(bytes.subarray(offset));
     if (header === undefined) break;
     found.push({ offset, bytes: GROUP_HEADER_BYTES + header.recordBytes, number: header.number });
-    offset += Math.ceil((GROUP_HEADER_BYTES + header.recordBytes) / SECTOR_BYTES) * SECTOR_BYTES;
+    offset += Math.ceil(storedBytes(header.version, GROUP_HEADER_BYTES + header.recordBytes) / SECTOR_BYTES) * SECTOR_BYTES;
   }
   return found;
+}
+
+/** Returns the position in the file of a group's byte. */
+function positionOf(group: { readonly offset: number }, at: number): number {
+  return group.offset + Math.floor(at / PIECE_BYTES) * SECTOR_BYTES + (at % PIECE_BYTES);
 }
 
 function segmentsOf(fileSystem: SimFileSystem): readonly string[] {
@@ -122,61 +138,49 @@ describe("a log with a feature level that this program does not know", () => {
 });
 
 describe("an incomplete end of the log", () => {
-  test("a cut at any byte of the last groups leaves exactly the complete groups", async () => {
+  test("a file that ends at any sector keeps exactly its complete groups", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
-    const last = groups.at(-1)!;
-    for (let cut = groups[2]!.offset; cut <= last.offset + last.bytes; cut++) {
+    const endOf = (group: (typeof groups)[number]): number => group.offset + storedBytes(LOG_FORMAT_VERSION, group.bytes);
+    for (let cut = groups[0]!.offset; cut <= endOf(groups.at(-1)!); cut += SECTOR_BYTES) {
       const copy = fileSystem.clone();
       copy.truncate(path, cut);
-      const whole = groups.filter(({ offset, bytes }) => offset + bytes <= cut).length;
-      assert.deepEqual(await openedEntries(copy), expected(whole), `cut at ${cut}`);
+      assert.deepEqual(
+        await openedEntries(copy),
+        expected(groups.filter((group) => endOf(group) <= cut).length),
+        `cut at ${cut}`,
+      );
     }
   });
 
-  test("a last group with any flipped bit is dropped as a whole", async () => {
-    const { fileSystem, path, groups } = await written(PAYLOADS);
-    const last = groups.at(-1)!;
-    for (let at = 0; at < last.bytes; at++) {
-      const bits = at < GROUP_HEADER_BYTES ? [0, 1, 2, 3, 4, 5, 6, 7] : [at % 8];
-      for (const bit of bits) {
+  for (const isRecycled of [false, true]) {
+    const where = isRecycled ? "a recycled segment" : "a new segment";
+    test(`a group in ${where} is complete, or discarded and reported, whichever unsynced sectors are lost`, async () => {
+      const { fileSystem, sectors, synced, unsynced } = await unsyncedAppend(5, isRecycled);
+      for (let survivors = 0; survivors < 2 ** sectors; survivors++) {
         const copy = fileSystem.clone();
-        copy.flipBit(path, last.offset + at, bit);
-        assert.deepEqual(await openedEntries(copy), expected(groups.length - 1), `byte ${at}, bit ${bit}`);
+        copy.crash({ sector: (_path, _sector, at): SectorFate => ((survivors >> at) & 1 ? "new" : "old") });
+        const { storage } = await openSim(copy, { background: false });
+        const isWhole = survivors === 2 ** sectors - 1;
+        assert.deepEqual(plain(await readAll(storage)), plain(isWhole ? [...synced, unsynced] : synced), `${survivors}`);
+        const reported = storage.recovered.discarded!.map(({ of, bytes }) => [of, bytes]);
+        assert.deepEqual(reported, isWhole || survivors === 0 ? [] : [["log", (32 - Math.clz32(survivors)) * SECTOR_BYTES]]);
       }
-    }
-  });
-
-  test("a group is complete or dropped as a whole, whichever unsynced sectors are lost", async () => {
-    const fates: readonly SectorFate[] = ["old", "new", "garbage"];
-    const { fileSystem, payload, sectors } = await unsyncedAppend(5);
-    for (let combination = 0; combination < 3 ** sectors; combination++) {
-      const copy = fileSystem.clone();
-      const chosen = Array.from({ length: sectors }, (_, at) => fates[Math.floor(combination / 3 ** at) % 3]!);
-      copy.crash({ sector: (_path, _sector, unsynced) => chosen[unsynced]! });
-      const { storage } = await openSim(copy, { background: false });
-      const whole = chosen.every((fate) => fate === "new");
-      const wanted = whole ? [entry(1, 1), entry(2, 1), entry(3, 1, payload)] : [entry(1, 1), entry(2, 1)];
-      assert.deepEqual(plain(await readAll(storage)), plain(wanted), chosen.join());
-    }
-  });
+    });
+  }
 
   test("a long group is dropped as a whole when random sectors are lost, a hundred times", async () => {
-    const { fileSystem, payload } = await unsyncedAppend(40);
-    const outcomes = new Set<number>();
+    const { fileSystem, synced } = await unsyncedAppend(40, false);
     for (let seed = 0; seed < 100; seed++) {
       const copy = fileSystem.clone(seededRandom(seed));
       copy.crash();
       const { storage } = await openSim(copy, { background: false });
-      const entries = plain(await readAll(storage));
-      assert.deepEqual(entries, plain([entry(1, 1), entry(2, 1), entry(3, 1, payload)]).slice(0, entries.length));
-      outcomes.add(entries.length);
+      assert.deepEqual(plain(await readAll(storage)), plain(synced));
     }
-    assert.deepEqual([...outcomes], [2]);
   });
 
   test("entries that are written after a dropped group are found again", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
-    fileSystem.truncate(path, groups.at(-1)!.offset + 20);
+    fileSystem.truncate(path, groups.at(-1)!.offset);
     const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
     await storage.append({ vote: { term: 2, votedFor: "x" }, entries: [entry(6, 2, 500)] });
     fileSystem.crash();
@@ -185,6 +189,66 @@ describe("an incomplete end of the log", () => {
 });
 
 describe("damaged files", () => {
+  test("no flipped bit in the last group is taken for a torn write", async () => {
+    // Sectors of zeros in a value must not look unwritten.
+    const { fileSystem, path } = await written(PAYLOADS);
+    const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
+    const zeros = entry(7, 1, 1_100);
+    zeros.record.fill(0, 32);
+    await storage.append({ vote: undefined, entries: [zeros] });
+    const current = segmentsOf(fileSystem).at(-1)!;
+    assert.notEqual(current, path);
+    const last = groupsOf(fileSystem, current).at(-1)!;
+    for (let at = 0; at < last.bytes; at++) {
+      for (const bit of at < GROUP_HEADER_BYTES ? [0, 1, 2, 3, 4, 5, 6, 7] : [at % 8]) {
+        const copy = fileSystem.clone();
+        copy.flipBit(current, positionOf(last, at), bit);
+        await assertCorrupt(copy, { path: current, offset: last.offset });
+      }
+    }
+    for (let bit = 0; bit < 3 * 64; bit++) {
+      const copy = fileSystem.clone();
+      copy.flipBit(current, last.offset + (bit >> 6) * SECTOR_BYTES + PIECE_BYTES + ((bit >> 3) % 8), bit % 8);
+      assert.deepEqual(await openedEntries(copy), [...expected(6), ...plain([zeros])], "a valid group needs no stamps");
+      copy.restore(fileSystem);
+      copy.flipBit(current, last.offset + (bit >> 6) * SECTOR_BYTES + PIECE_BYTES + ((bit >> 3) % 8), bit % 8);
+      copy.flipBit(current, last.offset + 100, 0);
+      await assertCorrupt(copy, { path: current, offset: last.offset });
+    }
+  });
+
+  test("a garbled sector in the last group is CORRUPT, and so is a file that ends inside a sector", async () => {
+    const { fileSystem, path, groups } = await written([40, 1_200]);
+    const { offset } = groups.at(-1)!;
+    for (const at of [offset, offset + SECTOR_BYTES, offset + 2 * SECTOR_BYTES]) {
+      const [garbled, cut] = [fileSystem.clone(), fileSystem.clone()];
+      garbled.garble(path, at);
+      cut.truncate(path, at + 100);
+      for (const copy of [garbled, cut]) await assertCorrupt(copy, { path, offset });
+    }
+  });
+
+  test("after a clean shutdown, a log that is shorter is CORRUPT, even after a later crash", async () => {
+    const fileSystem = newSim();
+    const { storage } = await openSim(fileSystem, { background: false });
+    await storage.found(meta());
+    for (let index = 1; index <= 12; index++) await storage.append({ vote: undefined, entries: [entry(index, 1, 900)] });
+    await storage.close();
+    for (const stop of ["clean", "crash"]) {
+      const path = segmentsOf(fileSystem).at(-1)!;
+      for (const { offset } of groupsOf(fileSystem, path).slice(1)) {
+        const copy = fileSystem.clone();
+        copy.truncate(path, offset);
+        await assertCorrupt(copy, { path, offset });
+      }
+      const copy = fileSystem.clone();
+      copy.remove(path);
+      assert.match((await openError(copy)).message, /last clean shutdown/, stop);
+      await openSim(fileSystem, { background: false });
+      fileSystem.crash();
+    }
+  });
+
   test("a flipped bit in an earlier group is CORRUPT at that group", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
     const group = groups[2]!;
@@ -192,7 +256,7 @@ describe("damaged files", () => {
       const bits = at < GROUP_HEADER_BYTES ? [0, 1, 2, 3, 4, 5, 6, 7] : [at % 8];
       for (const bit of bits) {
         const copy = fileSystem.clone();
-        copy.flipBit(path, group.offset + at, bit);
+        copy.flipBit(path, positionOf(group, at), bit);
         await assertCorrupt(copy, { path, offset: group.offset });
       }
     }
@@ -202,7 +266,7 @@ describe("damaged files", () => {
     const { fileSystem, path, groups } = await written([100, 9000, 100]);
     for (let at = 0; at < groups[1]!.bytes; at += 97) {
       const copy = fileSystem.clone();
-      copy.flipBit(path, groups[1]!.offset + at, at % 8);
+      copy.flipBit(path, positionOf(groups[1]!, at), at % 8);
       await assertCorrupt(copy, { path, offset: groups[1]!.offset });
     }
   });
@@ -285,19 +349,14 @@ describe("damaged files", () => {
 test("a newer format with a valid checksum is INCOMPATIBLE and not CORRUPT", async () => {
   const { fileSystem, path, groups } = await written(PAYLOADS);
   const { offset, bytes } = groups[1]!;
-  const file = fileSystem.open(path, "write");
   const group = fileSystem.contents(path).slice(offset, offset + bytes);
-  group[4] = 2;
-  const salt = new DataView(new ArrayBuffer(16));
-  salt.setFloat64(0, Number(/(\d+)\.log$/.exec(path)![1]), true);
-  salt.setFloat64(8, offset, true);
-  const header = group.slice(0, GROUP_HEADER_BYTES).fill(0, 12, 16);
-  const checksum = crc32(group.subarray(GROUP_HEADER_BYTES), crc32(header, crc32(new Uint8Array(salt.buffer))));
-  new DataView(group.buffer).setUint32(12, checksum, true);
-  file.write(group, offset);
+  const { nonce, number } = readGroupHeader(group)!;
+  const version = LOG_FORMAT_VERSION + 1;
+  const newer = encodeGroup({ place: { segment: 1, nonce, offset }, kind: "data", number, version }, [group], new GroupBuffer());
+  fileSystem.open(path, "write").write(newer, offset);
   const error = await openError(fileSystem);
   assert.ok(EngineError.is(error, "INCOMPATIBLE"));
-  assert.equal(error.details.found, "2");
+  assert.equal(error.details.found, String(version));
 });
 
 test("a value that contains the bytes of a group is not read as a group", async () => {
@@ -306,30 +365,72 @@ test("a value that contains the bytes of a group is not read as a group", async 
   new DataView(stolen.buffer).setFloat64(16, 99, true);
   const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
   const forged = entry(7, 1, 4000);
-  for (let at = SECTOR_BYTES - GROUP_HEADER_BYTES - 8; at + stolen.byteLength < forged.record.byteLength; at += SECTOR_BYTES)
+  for (let at = PIECE_BYTES - GROUP_HEADER_BYTES - 8; at + stolen.byteLength < forged.record.byteLength; at += PIECE_BYTES)
     forged.record.set(stolen, at);
   await storage.append({ vote: undefined, entries: [forged] });
   const current = segmentsOf(fileSystem).at(-1)!;
   const last = groupsOf(fileSystem, current).at(-1)!;
-  fileSystem.flipBit(current, last.offset + GROUP_HEADER_BYTES + 20, 0);
+  fileSystem.open(current, "write").write(new Uint8Array(SECTOR_BYTES), last.offset);
   assert.deepEqual(await openedEntries(fileSystem), expected(PAYLOADS.length));
 });
 
-/**
- * Makes a disk on which entries 1 and 2 are synced. Entry 3 was written, but the power was lost
- * before its sync.
- */
-async function unsyncedAppend(sectors: number): Promise<{ fileSystem: SimFileSystem; payload: number; sectors: number }> {
+test("a log gets stamps when its feature level rises, and never reuses an unstamped segment after that", async () => {
   const fileSystem = newSim();
-  const { storage, port } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
+  const { storage } = await openSim(fileSystem);
+  const { configuration, ...rest } = meta();
+  await storage.found({ ...rest, configuration: { ...configuration, featureLevel: 1 } });
+  const versions = (): readonly number[] => [
+    ...new Set(segmentsOf(fileSystem).map((path) => readGroupHeader(fileSystem.contents(path))!.version)),
+  ];
+  for (let index = 1; index <= 90; index++) {
+    const featureLevel = index <= 45 ? 1 : STAMPS_LEVEL;
+    const record = entry(index, 1, 900).record;
+    const entries = [sealEntry(record, { index, term: 1, clockMs: index, kind: "command", featureLevel })];
+    await storage.append({ vote: undefined, entries });
+    if (index === 45) assert.deepEqual(versions(), [1], "the previous version can still read it");
+    if (index % 10 === 0) {
+      const store = await storage.createStore();
+      const header = {
+        meta: { ...meta(index, 1), configuration: { ...configuration, featureLevel } },
+        pageBytes: 0,
+        isImage: true,
+      };
+      await store.write(new PartWriter().take(), { last: true, header });
+      await store.name({ resetLog: false });
+      await storage.discard(index);
+    }
+    const reopened = await openSim(fileSystem.durableCopy());
+    assert.equal(reopened.storage.lastIndex, index);
+  }
+  assert.deepEqual(versions(), [LOG_FORMAT_VERSION]);
+});
+
+/** Returns a disk that lost its power after a group of this many sectors was written, and before it was synced. */
+async function unsyncedAppend(
+  sectors: number,
+  isRecycled: boolean,
+): Promise<{ fileSystem: SimFileSystem; sectors: number; synced: readonly Entry[]; unsynced: Entry }> {
+  const fileSystem = newSim();
+  const { storage, port } = await openSim(fileSystem, { background: isRecycled, segmentBytes: isRecycled ? 8192 : 64 * 1024 });
   await storage.found(meta());
-  await storage.append({ vote: undefined, entries: [entry(1, 1), entry(2, 1)] });
-  const payload = sectors * SECTOR_BYTES - GROUP_HEADER_BYTES - 8 - 32;
-  // At this point entry 3 is written, but not synced.
+  const append = (): Promise<void> => storage.append({ vote: undefined, entries: [entry(storage.lastIndex + 1, 1, 900)] });
+  const isStale = (): boolean => {
+    const bytes = fileSystem.contents(segmentsOf(fileSystem).at(-1)!);
+    const nonceAt = (offset: number): number => new DataView(bytes.buffer).getUint32(offset + PIECE_BYTES, true);
+    return bytes.byteLength > 6144 && nonceAt(2048) !== 0 && nonceAt(2048) !== nonceAt(0);
+  };
+  await append();
+  while (isRecycled && !isStale()) {
+    assert.ok(storage.lastIndex < 100, "no segment was recycled");
+    await nameImage(storage, { index: storage.lastIndex });
+    await storage.discard(storage.lastIndex);
+    await append();
+  }
+  const synced = await readAll(storage);
+  const unsynced = entry(storage.lastIndex + 1, 1, sectors * PIECE_BYTES - GROUP_HEADER_BYTES - 8 - 32);
   fileSystem.crashAfterOperations(1);
-  void storage.append({ vote: undefined, entries: [entry(3, 1, payload)] });
+  void storage.append({ vote: undefined, entries: [unsynced] });
   await port.whenCrashed;
   assert.equal(fileSystem.unsyncedSectors, sectors);
-  assert.ok(fileSystem.paths().every((path) => path.startsWith(DIRECTORY)));
-  return { fileSystem, payload, sectors };
+  return { fileSystem, sectors, synced, unsynced };
 }

@@ -2,13 +2,15 @@
  * Reads the log when a member starts, and repairs its end. Decides whether a bad group was only
  * incomplete, or whether the log is corrupt. Copies the last segment to a new one.
  *
- * A group is written only when the group before it has been synced. So there are two cases for a
- * bad group:
+ * A group is written only after the previous one has been synced, so only the last group can be
+ * torn. An invalid group is discarded only if all of this holds:
  *
- *   * No valid group with a higher number comes after it. Then the power was lost while the group
- *     was written. It was never acknowledged, and is dropped as a whole.
- *   * A valid group with a higher number comes after it. Then acknowledged data are damaged.
- *     Recovery throws CORRUPT, and the node does not start.
+ *   * At least one of its sectors was never written (log-format.ts), so its sync cannot have returned.
+ *   * No valid group with a higher number follows it.
+ *   * The log does not end before the group that the last clean shutdown recorded.
+ *
+ * Otherwise it may hold acknowledged entries or a vote, and recovery throws CORRUPT. See Alagappan
+ * et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018), section 3.3.
  *
  * The groups of the last segment are copied to a new segment and synced before the node uses them.
  * Otherwise this could happen:
@@ -22,10 +24,20 @@
  * syncs.
  */
 import { FEATURE_LEVEL } from "../../core/levels.ts";
-import { type Entry, decodeEntry, entryFeatureLevel } from "../../core/raft/entry.ts";
+import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
-import { GROUP_HEADER_BYTES, roundUpToSector, sealGroup, wholeSectors, type GroupPlace } from "./log-format.ts";
+import {
+  GROUP_HEADER_BYTES,
+  GroupBuffer,
+  LOG_FORMAT_VERSION,
+  SECTOR_BYTES,
+  UNSTAMPED_VERSION,
+  encodeGroup,
+  sectorState,
+  wholeSectors,
+  type GroupPlace,
+} from "./log-format.ts";
 import { LogState, type RecordObserver, type SegmentHead } from "./log-state.ts";
 import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import { FILL_SLICE_BYTES, SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
@@ -40,7 +52,8 @@ import {
   segmentPath,
   type Segment,
 } from "./segment.ts";
-import { corrupt, isNoSpace, newerFeatureLevel } from "../storage-failure.ts";
+import { loadShutdownRecord } from "./shutdown-record.ts";
+import { corrupt, isNoSpace, newerFeatureLevel, type DiscardedTail } from "../storage-failure.ts";
 
 /**
  * A last segment is copied as a whole up to this length, so that frequent starts do not leave many
@@ -68,6 +81,7 @@ interface ChainLink {
   readonly groupNumber: number;
   readonly headBytes: number;
   readonly nonce: number;
+  readonly version: number;
   readonly fileBytes: number;
 }
 
@@ -77,7 +91,11 @@ interface ChainLink {
  */
 export function recoverLog(
   options: SegmentLogOptions,
-  wanted: { readonly tailBytesMax: number; onProgress?(done: number, total: number): void },
+  wanted: {
+    readonly tailBytesMax: number;
+    onProgress?(done: number, total: number): void;
+    onDiscarded?(tail: DiscardedTail): void;
+  },
 ): LogRecovery {
   const { fileSystem, directory } = options;
   const numbers: number[] = [];
@@ -85,7 +103,11 @@ export function recoverLog(
     const number = segmentNumber(name);
     if (number !== undefined) numbers.push(number);
   }
-  if (numbers.length === 0) return { log: undefined, spareBytes: keptSpareBytes(options), tailFrom: 0, configurationEntries: [] };
+  if (numbers.length === 0) {
+    if (loadShutdownRecord(fileSystem, directory) > 0)
+      throw corrupt({ path: directory, offset: 0, expected: "the log of the last clean shutdown", found: "no segment" });
+    return { log: undefined, spareBytes: keptSpareBytes(options, LOG_FORMAT_VERSION), tailFrom: 0, configurationEntries: [] };
+  }
 
   const { chain, superseded } = findChain(options, numbers);
   const last = chain[chain.length - 1]!;
@@ -97,13 +119,14 @@ export function recoverLog(
   const window = new ReadWindow();
   // An entry that is too new may look like a damaged one, so this comes before CORRUPT.
   const checkLevel = (): void => {
-    const found = Math.max(entries.featureLevel, state.base.meta.configuration.featureLevel);
+    const found = state.featureLevel;
     if (found > FEATURE_LEVEL) throw newerFeatureLevel(`the log in ${directory}`, { found, writtenBy: last.head.writtenBy });
   };
   const total = chain.reduce((sum, link) => sum + link.fileBytes, 0);
   let done = 0;
   let groupNumber = chain[0]!.groupNumber - 1;
   let end: CopiedGroups | undefined;
+  let tornBytes = 0;
   for (const [at, link] of chain.entries()) {
     const isLast = link === last;
     const endsBefore = chain[at + 1]?.groupNumber ?? Number.POSITIVE_INFINITY;
@@ -113,6 +136,7 @@ export function recoverLog(
       number: link.number,
       path: segmentPath(directory, link.number),
       nonce: link.nonce,
+      version: link.version,
       head: link.head,
       headBytes: link.headBytes,
       usedBytes: link.headBytes,
@@ -147,17 +171,10 @@ export function recoverLog(
         }
         if (head !== undefined) end = { offset, head, groupNumber: groupNumber + 1, mayBeFirst: head.lastIndex < Number(first) };
         groupNumber++;
-        segment.usedBytes = offset + roundUpToSector(bytes.byteLength);
+        segment.usedBytes = group.end;
         wanted.onProgress?.(done + segment.usedBytes, total);
       }
-      if (isLast && reader.hasGroupAfter(segment.usedBytes, groupNumber)) {
-        throw corrupt({
-          path: segment.path,
-          offset: segment.usedBytes,
-          expected: groupNumberText(groupNumber + 1),
-          found: describeBytes(reader.view(segment.usedBytes, GROUP_HEADER_BYTES)),
-        });
-      }
+      if (isLast) tornBytes = checkTail(options, { reader, offset: segment.usedBytes, groupNumber });
     } finally {
       reader.close();
     }
@@ -177,7 +194,8 @@ export function recoverLog(
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;
-  let spareBytes = keptSpareBytes(options);
+  if (tornBytes > 0) wanted.onDiscarded?.({ of: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
+  let spareBytes = keptSpareBytes(options, old.version);
   const { segment, copied, ...left } = renewEnd(options, { old, groupNumber: last.groupNumber, end, spareBytes, window });
   spareBytes = left.spareBytes;
   index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
@@ -210,10 +228,27 @@ export function recoverLog(
 }
 
 /**
- * Returns the length of the spare that was left, or 0. Its content does not matter, because a group
- * is valid only in its own place. If it is incomplete, the log fills the rest later.
+ * Returns the length of the torn write that follows the last valid group, or 0. Throws CORRUPT if
+ * data that was synced is damaged or missing.
  */
-function keptSpareBytes(options: SegmentLogOptions): number {
+function checkTail(
+  { fileSystem, directory }: SegmentLogOptions,
+  { reader, offset, groupNumber }: { readonly reader: SegmentReader; readonly offset: number; readonly groupNumber: number },
+): number {
+  const tornBytes = reader.tornBytes(offset, groupNumber);
+  const recorded = loadShutdownRecord(fileSystem, directory);
+  if (tornBytes !== undefined && groupNumber >= recorded) return tornBytes;
+  const reason = groupNumber < recorded ? ` (the last clean shutdown was after ${groupNumberText(recorded)})` : "";
+  const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
+  throw corrupt({ path: reader.path, offset, expected: `${groupNumberText(groupNumber + 1)}${reason}`, found });
+}
+
+/**
+ * Returns the length of the spare that was left, or 0. If it is incomplete, the log fills the rest
+ * later. Old groups in it are harmless, because a group is valid only at its own position, but a
+ * stamped log cannot reuse an unstamped segment.
+ */
+function keptSpareBytes(options: SegmentLogOptions, version: number): number {
   const { fileSystem, directory, segmentBytes } = options;
   const path = `${directory}/${SPARE_NAME}`;
   // One spare is enough when a log is opened.
@@ -221,8 +256,11 @@ function keptSpareBytes(options: SegmentLogOptions): number {
   if (!fileSystem.exists(path)) return 0;
   const file = fileSystem.open(path, "read");
   const bytes = file.size();
+  const first = new Uint8Array(SECTOR_BYTES);
+  file.read(first, 0);
   file.close();
-  if (bytes > 0 && bytes <= segmentBytes) return wholeSectors(bytes);
+  const isUsable = version === UNSTAMPED_VERSION || sectorState({ nonce: 0, offset: 0 }, first) !== "damaged";
+  if (isUsable && bytes > 0 && bytes <= segmentBytes) return wholeSectors(bytes);
   fileSystem.remove(path);
   return 0;
 }
@@ -244,6 +282,7 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
         groupNumber: found.number,
         headBytes: found.bytes,
         nonce: reader.nonce,
+        version: reader.version,
         fileBytes: reader.fileBytes,
       });
     } finally {
@@ -316,7 +355,13 @@ function renewEnd(
   const least = end === undefined || end.offset === offset ? all : end;
   const create = (copied: CopiedGroups, from?: string): { segment: Segment; copied: CopiedGroups } => {
     const fill = (file: FileHandle, place: GroupPlace): number => copyGroups(options, { old, copied, file, place, window });
-    const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, from, fill });
+    const segment = createSegment(options, {
+      head: copied.head,
+      groupNumber: copied.groupNumber,
+      version: old.version,
+      from,
+      fill,
+    });
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
@@ -367,6 +412,7 @@ function copyGroups(
   let position = place.offset;
   let staged = new Uint8Array(FILL_SLICE_BYTES);
   let stagedBytes = 0;
+  const buffer = new GroupBuffer();
   const flush = (): void => {
     if (stagedBytes > 0) file.write(staged.subarray(0, stagedBytes), position);
     position += stagedBytes;
@@ -378,14 +424,13 @@ function copyGroups(
       const group = reader.group(offset);
       // This group was valid a moment ago.
       if (group === undefined) throw corrupt({ path: old.path, offset, expected: "the group read before", found: "another" });
-      const length = roundUpToSector(group.bytes.byteLength);
+      const length = group.end - offset;
       if (stagedBytes + length > staged.byteLength) flush();
       if (length > staged.byteLength) staged = new Uint8Array(length);
-      const target = staged.subarray(stagedBytes, stagedBytes + group.bytes.byteLength);
-      target.set(group.bytes);
-      staged.fill(0, stagedBytes + group.bytes.byteLength, stagedBytes + length);
       const to = { segment: place.segment, nonce: place.nonce, offset: position + stagedBytes };
-      sealGroup({ place: to, kind: "data", number: ++number }, [target]);
+      const stored = encodeGroup({ place: to, kind: "data", number: ++number, version: old.version }, [group.bytes], buffer);
+      staged.set(stored, stagedBytes);
+      staged.fill(0, stagedBytes + stored.byteLength, stagedBytes + length);
       stagedBytes += length;
       offset += length;
     }
@@ -403,8 +448,6 @@ function copyGroups(
 class EntryCollector implements RecordObserver {
   readonly configurations: Entry[] = [];
   malformed = false;
-  /** The feature level of the last entry. The level never goes back along the log. */
-  featureLevel = 1;
   readonly #bytesMax: number;
   /** The length of each of the last entries. Only those from `#start` on count. */
   #sizes: number[] = [];
@@ -424,7 +467,6 @@ class EntryCollector implements RecordObserver {
   }
 
   onEntry(record: { readonly index: number; readonly bytes: Uint8Array; readonly offset: number; readonly end: number }): void {
-    this.featureLevel = entryFeatureLevel(record.bytes, record.offset);
     const entry = decodeEntry(record.bytes, record.offset);
     if (entry === undefined || entry.record.byteLength !== record.end - record.offset) {
       this.malformed = true;

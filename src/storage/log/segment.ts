@@ -7,12 +7,18 @@ import { decodeJson } from "../../host/text.ts";
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import {
   GROUP_HEADER_BYTES,
+  GroupBuffer,
   LOG_FORMAT_VERSION,
   RECORD_HEAD,
   LOG_RECORD_HEADER_BYTES,
   SECTOR_BYTES,
+  UNSTAMPED_VERSION,
+  decodeGroup,
   readGroupHeader,
   roundUpToSector,
+  sectorState,
+  stampedBytes,
+  storedBytes,
   verifyGroup,
   type GroupHeader,
 } from "./log-format.ts";
@@ -23,6 +29,8 @@ export interface Segment {
   readonly number: number;
   readonly path: string;
   readonly nonce: number;
+  /** The format version of all its groups. */
+  readonly version: number;
   readonly head: SegmentHead;
   /** The offset of the first group of data. */
   readonly headBytes: number;
@@ -78,6 +86,7 @@ const WINDOW_BYTES = 1024 * 1024;
 /** The buffer through which segments are read. Several readers may share it if they take turns. */
 export class ReadWindow {
   buffer: Uint8Array = new Uint8Array(0);
+  readonly decoded: GroupBuffer = new GroupBuffer();
   /** The reader that has filled the buffer. */
   owner: SegmentReader | undefined;
 }
@@ -90,7 +99,11 @@ export class SegmentReader {
   readonly path: string;
   readonly number: number;
   readonly fileBytes: number;
+  /** headOf() sets these two. */
   nonce = 0;
+  version = 0;
+  /** The newest format version that this kind of segment has. */
+  versionMax: number = LOG_FORMAT_VERSION;
   readonly #file: FileHandle;
   /**
    * The buffer is used again for each part of the file. This saves work for the garbage collector.
@@ -134,20 +147,19 @@ export class SegmentReader {
 
   /**
    * Returns the group at `offset` with its header, as a view. Returns undefined if there is no
-   * valid group. Throws INCOMPATIBLE for a newer format.
+   * valid group. `end` is the offset of the next group. Throws INCOMPATIBLE for a newer format.
    */
-  group(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array } | undefined {
+  group(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
     const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
     if (header === undefined || (offset > 0 && header.nonce !== this.nonce)) return undefined;
-    const length = GROUP_HEADER_BYTES + header.recordBytes;
+    const length = storedBytes(header.version, GROUP_HEADER_BYTES + header.recordBytes);
     if (offset + length > this.fileBytes) return undefined;
-    const bytes = this.view(offset, length);
-    if (bytes.byteLength < length) return undefined;
+    const stored = this.view(offset, length);
+    if (stored.byteLength < length) return undefined;
+    const bytes = decodeGroup(header, stored, this.#memory.decoded);
     if (!verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
-    if (header.version > LOG_FORMAT_VERSION) {
-      throw newerFormat(this.path, { found: header.version, supported: LOG_FORMAT_VERSION });
-    }
-    return { header, bytes };
+    if (header.version > this.versionMax) throw newerFormat(this.path, { found: header.version, supported: this.versionMax });
+    return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
   /** Reads the head of a segment of the log. */
@@ -173,7 +185,34 @@ export class SegmentReader {
       throw corrupt({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
     }
     this.nonce = group.header.nonce;
-    return { head, number: group.header.number, bytes: roundUpToSector(group.bytes.byteLength) };
+    this.version = group.header.version;
+    return { head, number: group.header.number, bytes: group.end };
+  }
+
+  /**
+   * Examines what follows the last valid group, which has `number` and ends at `offset`. Returns the
+   * length of the torn write there, 0 if there is none, or undefined if synced data is damaged.
+   */
+  tornBytes(offset: number, number: number): number | undefined {
+    const { nonce } = this;
+    if (this.version === UNSTAMPED_VERSION) {
+      // Without stamps, damage to the last group cannot be told from a torn write.
+      const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
+      const bytes = header?.nonce === nonce ? GROUP_HEADER_BYTES + header.recordBytes : 0;
+      return this.#hasGroupAfter(offset, number) ? undefined : bytes;
+    }
+    // A group that is invalid although none of its sectors is missing may have been acknowledged.
+    for (let at = offset; ; at += SECTOR_BYTES) {
+      const state = sectorState({ nonce, offset: at }, this.view(at, SECTOR_BYTES));
+      if (state === "unwritten") break;
+      if (state !== "written") return undefined;
+    }
+    let end = offset;
+    for (let at = offset; at < this.fileBytes; at += WINDOW_BYTES) {
+      const bytes = stampedBytes(nonce, this.view(at, WINDOW_BYTES));
+      if (bytes > 0) end = at + bytes;
+    }
+    return end > offset && this.#hasGroupAfter(offset, number) ? undefined : end - offset;
   }
 
   /**
@@ -181,7 +220,7 @@ export class SegmentReader {
    * tries every sector, because the length in a bad group may be wrong. Only headers with the right
    * nonce are checked further. No caller knows the nonce, so stored values cannot make this slow.
    */
-  hasGroupAfter(offset: number, number: number): boolean {
+  #hasGroupAfter(offset: number, number: number): boolean {
     for (let at = offset; at + GROUP_HEADER_BYTES <= this.fileBytes; at += SECTOR_BYTES) {
       const inWindow = this.#memory.owner === this ? this.#window[at - this.#windowFrom] : undefined;
       // Most of these sectors hold zeros, and no header begins with a zero.

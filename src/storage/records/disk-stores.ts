@@ -9,7 +9,7 @@ import { EngineError, assertInvariant, invalidArgument } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { STORE_NAME } from "../log/log-state.ts";
-import { corrupt, isNoSpace } from "../storage-failure.ts";
+import { corrupt, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore, type StoreReading } from "./segment-store.ts";
 import { openSegmentStore } from "./segment-store-recovery.ts";
@@ -19,7 +19,7 @@ import { BatchReader, PartWriter } from "./store-format.ts";
 export const STORE_HEADER_KEY: Uint8Array = new TextEncoder().encode("header");
 
 /** Unfinished files. They would have got another name. */
-const TEMPORARY = /^(?:head|identity)\.tmp$/;
+const TEMPORARY = /^(?:head|identity|shutdown)\.tmp$/;
 
 export type StoreRequestBody =
   /** Opens the store that the log names. The answer is its header. */
@@ -81,6 +81,7 @@ export interface DiskStoresOptions {
   /** Opens a user's own store. It is undefined if the default store is used. */
   readonly openStore: ((path: string) => Promise<RecordStore>) | undefined;
   onProgress(bytes: number, bytesMax: number): void;
+  onDiscarded(tail: DiscardedTail): void;
 }
 
 export class DiskStores {
@@ -197,7 +198,7 @@ export class DiskStores {
   }
 
   #openAt(name: string, isNew: boolean): OpenStore | Promise<OpenStore> {
-    const { fileSystem, directory, random, segmentBytes, openStore, onProgress } = this.#options;
+    const { fileSystem, directory, random, segmentBytes, openStore, onProgress, onDiscarded } = this.#options;
     const path = `${directory}/${name}`;
     if (name.startsWith("module-")) {
       if (openStore === undefined) {
@@ -214,6 +215,7 @@ export class DiskStores {
       fileSystem,
       directory: path,
       random,
+      onDiscarded,
       segmentBytes: Math.max(STORE_SEGMENT_BYTES_MIN, Math.min(segmentBytes ?? STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES)),
     };
     return new OwnStore(isNew ? SegmentStore.begin(options) : openSegmentStore(options, onProgress));

@@ -5,8 +5,10 @@
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
+import { UNSTAMPED_VERSION } from "../log/log-format.ts";
 import { HEAD_TEMP_NAME, createSegmentFile, type NewSegment } from "../log/segment-creation.ts";
 import { SegmentReader, type ReadWindow } from "../log/segment.ts";
+import type { DiscardedTail } from "../storage-failure.ts";
 import { RECORD_STORE_HEAD } from "./store-format.ts";
 
 export interface SegmentStoreOptions {
@@ -16,6 +18,7 @@ export interface SegmentStoreOptions {
   /** When a segment is at least this long, the next batch begins a new one. */
   readonly segmentBytes: number;
   readonly random: Random;
+  onDiscarded?(tail: DiscardedTail): void;
 }
 
 export interface StoreHead {
@@ -76,10 +79,11 @@ export function listStoreSegments(options: SegmentStoreOptions): number[] {
 /** Creates a segment, open for writing. `slot` stands for it in the places of the index. */
 export function createStoreSegment(
   options: SegmentStoreOptions,
-  { slot, ...made }: Omit<NewSegment<StoreHead>, "from"> & { readonly slot: number },
+  { slot, ...made }: Omit<NewSegment<StoreHead>, "from" | "version"> & { readonly slot: number },
 ): StoreSegment {
   const path = storeSegmentPath(options.directory, made.head.segment);
-  return { ...createSegmentFile(options, made, { path, kind: RECORD_STORE_HEAD }), slot, liveBytes: 0, liveRecords: 0 };
+  const file = createSegmentFile(options, { ...made, version: UNSTAMPED_VERSION }, { path, kind: RECORD_STORE_HEAD });
+  return { ...file, slot, liveBytes: 0, liveRecords: 0 };
 }
 
 export interface OpenedStoreSegment {
@@ -95,6 +99,7 @@ export interface OpenedStoreSegment {
  */
 export function openStoreSegment(options: SegmentStoreOptions, number: number, window?: ReadWindow): OpenedStoreSegment {
   const reader = new SegmentReader(options.fileSystem, storeSegmentPath(options.directory, number), number, window);
+  reader.versionMax = UNSTAMPED_VERSION;
   try {
     const { head, bytes, number: groupNumber } = reader.headOf(RECORD_STORE_HEAD, readHead);
     return { reader, head, headBytes: bytes, groupNumber };

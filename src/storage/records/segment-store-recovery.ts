@@ -125,7 +125,7 @@ function continued(options: SegmentStoreOptions, opened: OpenedStoreSegment[], w
         const bytes = group!.bytes.slice();
         writePart(bytes, { ...part, durableBytes: 0 });
         copied++;
-        sealGroup({ place: { ...place, offset: to }, kind: "data", number: tail.groupNumber + 1 + copied }, [bytes]);
+        sealGroup({ place: { ...place, offset: to }, kind: "data", number: tail.groupNumber + 1 + copied }, bytes);
         file.write(bytes, to);
         to += roundUpToSector(bytes.byteLength);
         offset += roundUpToSector(bytes.byteLength);
@@ -134,6 +134,8 @@ function continued(options: SegmentStoreOptions, opened: OpenedStoreSegment[], w
     },
   });
   made.file?.close();
+  const bytes = reader.fileBytes - tail.usedBytes;
+  if (bytes > 0) options.onDiscarded?.({ of: "store", path: reader.path, offset: tail.usedBytes, bytes });
   opened.push(openStoreSegment(options, number, window));
   return made.path;
 }

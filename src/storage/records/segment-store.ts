@@ -298,7 +298,7 @@ export class SegmentStore {
     const { flags, records, offset } = about;
     writePart(part, { durableBytes: this.#durableBytes, flags, records });
     const number = this.#groupNumber + 1;
-    sealGroup({ place: { segment: current.number, nonce: current.nonce, offset }, kind: "data", number }, [part]);
+    sealGroup({ place: { segment: current.number, nonce: current.nonce, offset }, kind: "data", number }, part);
     // A number is never used again, not even after a failure.
     this.#groupNumber = number;
     current.file!.write(part, offset);

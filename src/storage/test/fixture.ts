@@ -3,6 +3,7 @@
  * this thread. The server handles each request in a microtask after post().
  */
 import assert from "node:assert/strict";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../../core/raft/entry.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Random } from "../../host/random.ts";
@@ -37,7 +38,7 @@ export function meta(lastIncludedIndex = 0, lastIncludedTerm = 0): SnapshotMeta 
     learners: [],
     learnersNext: [],
     members: [],
-    featureLevel: 1,
+    featureLevel: FEATURE_LEVEL,
   };
   return { lastIncludedIndex, lastIncludedTerm, configuration, clockMs: lastIncludedIndex };
 }
@@ -45,7 +46,13 @@ export function meta(lastIncludedIndex = 0, lastIncludedTerm = 0): SnapshotMeta 
 export function entry(index: number, term: number, payloadBytes = 40, salt = 0): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
   for (let at = ENTRY_HEADER_BYTES; at < record.byteLength; at++) record[at] = (index * 31 + term * 7 + at + salt) & 0xff;
-  return sealEntry(record, { index, term, clockMs: index, kind: index % 7 === 0 ? "configuration" : "command", featureLevel: 1 });
+  return sealEntry(record, {
+    index,
+    term,
+    clockMs: index,
+    kind: index % 7 === 0 ? "configuration" : "command",
+    featureLevel: FEATURE_LEVEL,
+  });
 }
 
 /** Returns the contents of entries as text, so that tests can compare them. */

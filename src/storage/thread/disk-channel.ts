@@ -185,7 +185,7 @@ export type PackedReply = DiskReply | readonly number[];
 
 export function packReply(reply: DiskReply): PackedReply {
   const { id, gauges } = reply;
-  if (gauges === undefined || reply.value !== undefined || reply.error !== undefined) return reply;
+  if (gauges === undefined || reply.value !== undefined || reply.error !== undefined || "discarded" in reply) return reply;
   const { firstIndex, logBytes, oldLogBytes, diskBytes, syncMs, reserveBytes, full, times } = gauges;
   const { syncs, syncMs: allSyncMs, commits, commitMs } = times;
   return [

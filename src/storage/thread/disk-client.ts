@@ -17,13 +17,15 @@ import { checkLogWrite, noteTerms } from "../log/log-checks.ts";
 import { STORE_HEADER_KEY, noStoreHeader } from "../records/disk-stores.ts";
 import { PartWriter } from "../records/store-format.ts";
 import { isSnapshotMeta } from "../log/log-state.ts";
-import { corrupt } from "../storage-failure.ts";
+import { corrupt, type DiscardedTail } from "../storage-failure.ts";
 import type { LogWrite, Recovered, StateStore, Storage, StoreHeader } from "../storage.ts";
 import { TermRuns } from "../log/term-runs.ts";
 import { LentTail, type LogTail, type TailHost, type TailReport } from "../log/lent-tail.ts";
 
 export interface OpenStorageOptions {
   readonly port: DiskPort;
+  /** Skips recovery, which has failed with CORRUPT. See Storage.setAside(). */
+  readonly isCorrupt?: boolean | undefined;
   /**
    * When the storage opens, it reads this many bytes of the last entries into memory. Default 64
    * MiB.
@@ -56,7 +58,7 @@ const TAIL_BYTES_MAX = 64 * 1024 * 1024;
 export async function openStorage(options: OpenStorageOptions): Promise<Storage> {
   const storage = new PortStorage(options);
   try {
-    await storage.open(options.tailBytesMax ?? TAIL_BYTES_MAX);
+    await storage.open(options.tailBytesMax ?? TAIL_BYTES_MAX, options.isCorrupt);
   } catch (error) {
     await storage.close();
     throw error;
@@ -91,6 +93,7 @@ class PortStorage implements Storage {
   #ended: EngineError | undefined;
   #closing: Promise<void> | undefined;
   #recovered: Recovered = { identity: undefined, log: undefined };
+  readonly #discarded: DiscardedTail[] = [];
   #base: SnapshotMeta | undefined;
   #store: PortStore | undefined;
   #firstIndex = 0;
@@ -124,8 +127,8 @@ class PortStorage implements Storage {
     this.#port.onReply((reply) => this.#onReply(reply));
   }
 
-  async open(tailBytesMax: number): Promise<void> {
-    const recovered = (await this.#request({ kind: "open", tailBytesMax })) as RecoveredWire;
+  async open(tailBytesMax: number, isCorrupt: boolean | undefined): Promise<void> {
+    const recovered = (await this.#request({ kind: "open", tailBytesMax, isCorrupt })) as RecoveredWire;
     const { identity, log } = recovered;
     if (log === undefined) {
       this.#recovered = { identity, log: undefined };
@@ -142,7 +145,7 @@ class PortStorage implements Storage {
       configurationEntries: log.configurationEntries.flatMap(decodeEntries).filter(({ index }) => index > base.lastIncludedIndex),
       tail: log.tail.flatMap(decodeEntries),
     };
-    this.#recovered = { identity, log: recoveredLog };
+    this.#recovered = { identity, log: recoveredLog, discarded: this.#discarded };
     this.#base = base;
     this.#store = store;
     this.#firstIndex = log.firstIndex;
@@ -365,6 +368,10 @@ class PortStorage implements Storage {
     await this.#request({ kind: "saveIdentity", bytes: bytes.slice() });
   }
 
+  async setAside(name: string, identity: Uint8Array): Promise<void> {
+    await this.#request({ kind: "setAside", name, identity: identity.slice() });
+  }
+
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -445,6 +452,7 @@ class PortStorage implements Storage {
 
   #onReply(reply: DiskReply): void {
     if (reply.progress !== undefined) this.#onProgress?.(reply.progress);
+    if (reply.discarded !== undefined) this.#discarded.push(...reply.discarded);
     if (reply.fatal === true) {
       this.#fail(fromWire(reply.error!));
       return;

@@ -8,12 +8,15 @@ import type { Vote } from "../../core/raft/ready.ts";
 import type { WireError } from "../../errors.ts";
 import type { StoreRequestBody } from "../records/disk-stores.ts";
 import type { LogTail, TailReport } from "../log/lent-tail.ts";
+import type { DiscardedTail } from "../storage-failure.ts";
 
 /** Recovers the directory. This must be the first request, and may be sent only once. */
 export interface OpenRequest {
   readonly id: number;
   readonly kind: "open";
   readonly tailBytesMax: number;
+  /** Reads only the identity, if that is intact, and changes nothing until "setAside". */
+  readonly isCorrupt?: boolean | undefined;
 }
 
 /**
@@ -44,6 +47,7 @@ export type OtherRequest =
   | { readonly id: number; readonly kind: "read"; readonly from: number; readonly through: number; readonly bytesMax: number }
   | { readonly id: number; readonly kind: "discard"; readonly through: number }
   | { readonly id: number; readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
+  | { readonly id: number; readonly kind: "setAside"; readonly name: string; readonly identity: Uint8Array }
   /**
    * Tries to reserve one more slice of space on a full disk. The answer is 1 if there was space and
    * the node should try again at once, else 0.
@@ -120,6 +124,8 @@ export interface DiskReply {
   readonly fatal?: boolean;
   readonly gauges?: DiskGauges;
   readonly progress?: DiskProgress;
+  /** What recovery has dropped since the previous reply. */
+  readonly discarded?: readonly DiscardedTail[];
 }
 
 /** Says how much of the data recovery has read. */

@@ -20,7 +20,9 @@ import { identityFileBytes, loadIdentity, saveIdentity } from "../identity-file.
 import { foundingBase, SEGMENT_BYTES, SEGMENT_BYTES_MIN, FILL_SLICE_BYTES, SegmentLog } from "../log/segment-log.ts";
 import type { SegmentLogOptions } from "../log/segment-creation.ts";
 import { recoverLog } from "../log/segment-recovery.ts";
-import { diskError, isNoSpace } from "../storage-failure.ts";
+import { saveShutdownRecord } from "../log/shutdown-record.ts";
+import { setCorruptMemberAside } from "../replacement.ts";
+import { diskError, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
 import { DiskStores } from "../records/disk-stores.ts";
 import type { RecordStore } from "../records/record-store.ts";
 
@@ -65,6 +67,9 @@ export class DiskServer {
   #spareBytes = 0;
   #identityBytes = 0;
   #opened = false;
+  /** The directory holds corrupt files, which must stay as they are until they are set aside. */
+  #isCorrupt = false;
+  readonly #discarded: DiscardedTail[] = [];
   /** The progress that was last reported. */
   #reported = 0;
   #closed = false;
@@ -84,6 +89,7 @@ export class DiskServer {
       segmentBytes: options.segmentBytes,
       openStore: options.openStore,
       onProgress: (bytes, bytesMax) => this.#report(bytes, bytesMax),
+      onDiscarded: (tail) => this.#discarded.push(tail),
     });
   }
 
@@ -100,7 +106,10 @@ export class DiskServer {
     if (this.failure !== undefined) return { id, error: this.failure, fatal: true };
     try {
       const value = request.kind === "writeStore" ? this.#commit(request) : this.#answer(request);
-      if (!(value instanceof Promise)) return { id, value, gauges: this.gauges };
+      if (!(value instanceof Promise)) {
+        const reply = { id, value, gauges: this.gauges };
+        return this.#discarded.length === 0 ? reply : { ...reply, discarded: this.#discarded.splice(0) };
+      }
       return value.then(
         (settled) => ({ id, value: settled, gauges: this.gauges }),
         (error: unknown) => this.#refuse(id, error, request),
@@ -141,9 +150,18 @@ export class DiskServer {
   }
 
   #answer(request: Exclude<DiskRequest, { kind: "close" }>): DiskValue | Promise<DiskValue> {
+    if (this.#isCorrupt && request.kind !== "setAside") throw invalidArgument(request.kind, "the directory is corrupt");
     switch (request.kind) {
       case "open":
-        return this.#open(request.tailBytesMax);
+        return request.isCorrupt === true ? this.#openCorrupt() : this.#open(request.tailBytesMax);
+      case "setAside": {
+        if (!this.#isCorrupt) throw invalidArgument("setAside", "the directory is in use");
+        const directory = this.#directory;
+        setCorruptMemberAside(this.#fileSystem, { directory, kept: `${directory}/${request.name}`, identity: request.identity });
+        this.#isCorrupt = false;
+        this.#open(0);
+        return undefined;
+      }
       case "append":
         this.#running().append([request.records]);
         return undefined;
@@ -216,6 +234,16 @@ export class DiskServer {
     }
   }
 
+  #openCorrupt(): RecoveredWire {
+    this.#isCorrupt = true;
+    try {
+      return { identity: loadIdentity(this.#fileSystem, this.#directory), log: undefined };
+    } catch (error) {
+      if (!EngineError.is(error, "CORRUPT")) throw error;
+      return { identity: undefined, log: undefined };
+    }
+  }
+
   #open(tailBytesMax: number): RecoveredWire {
     if (this.#opened) throw invalidArgument("open", "it is open already");
     this.#opened = true;
@@ -225,6 +253,7 @@ export class DiskServer {
     const { log, spareBytes, tailFrom, configurationEntries } = recoverLog(this.#logOptions, {
       tailBytesMax,
       onProgress: (bytes, bytesMax) => this.#report(bytes, bytesMax),
+      onDiscarded: (tail) => this.#discarded.push(tail),
     });
     this.#log = log;
     this.#spareBytes = spareBytes;
@@ -332,6 +361,10 @@ export class DiskServer {
         closing = this.#stores.close(this.failure === undefined);
       },
       () => this.#log?.close(),
+      () => {
+        if (this.#log !== undefined && this.failure === undefined)
+          saveShutdownRecord(this.#fileSystem, this.#directory, this.#log.groupNumber);
+      },
     ]) {
       try {
         close();

@@ -38,6 +38,8 @@ export interface DiskStorageOptions {
    * MiB.
    */
   readonly tailBytesMax?: number | undefined;
+  /** Skips recovery, which has failed with CORRUPT. See Storage.setAside(). */
+  readonly isCorrupt?: boolean | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }
 
@@ -49,5 +51,6 @@ export async function openDiskStorage(options: DiskStorageOptions): Promise<Stor
   const port = options.thread === "worker" ? await openDiskThread(options) : await openInlineDisk(options);
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: !options.unsafeNoFsync });
   const tailHost = { fileSystem, now: createNodeClock().now };
-  return openStorage({ port, tailHost, tailBytesMax: options.tailBytesMax, onProgress: options.onProgress });
+  const { tailBytesMax, isCorrupt, onProgress } = options;
+  return openStorage({ port, tailHost, tailBytesMax, isCorrupt, onProgress });
 }

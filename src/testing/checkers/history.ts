@@ -83,7 +83,7 @@ export type OperationBody =
 export interface Operation {
   /** The name of the client, for people. */
   readonly client: string;
-  /** The opening of a node that has answered. It never forgets what it has applied. */
+  /** The member that responded, and the number of its start: NAME#BOOT. */
   readonly node: string;
   readonly call: number;
   readonly body: OperationBody;

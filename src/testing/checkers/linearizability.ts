@@ -6,8 +6,8 @@
  *   - Order: if A was answered before B was called, A's revision is not above B's. If B has changed
  *     something, A's revision is below B's. If an answer has no revision, it gets the first
  *     revision that fits.
- *   - Eventual reads may be old. But a node never goes back behind its own earlier answers. If a
- *     read limits the staleness, its answer has everything that was acknowledged that long before.
+ *   - Eventual reads may be old. But a member never goes back behind its own earlier responses, not
+ *     even across restarts. If a read limits the staleness, its answer has everything that was acknowledged that long before.
  *   - No answer has a revision that no member had applied by then.
  *   - Content: each answer is the same as the model's answer at its revision, or at the past
  *     revision that was asked for. The answer and the changes of a transaction are those of the
@@ -444,9 +444,9 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
         floor = before;
         rises.push(before);
       }
-      if (revisionOf(before) > revisionOf(floors.get(before.node))) floors.set(before.node, before);
+      if (revisionOf(before) > revisionOf(floors.get(memberOf(before)))) floors.set(memberOf(before), before);
     }
-    let bound = isEventual(operation) ? floors.get(operation.node) : floor;
+    let bound = isEventual(operation) ? floors.get(memberOf(operation)) : floor;
     const { staleMsMax } = operation;
     if (isEventual(operation) && staleMsMax !== undefined) {
       const old = rises.findLast((before) => before.end < operation.call - staleMsMax);
@@ -470,6 +470,10 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
     }
     revisions.set(operation, revision);
   }
+}
+
+function memberOf({ node }: Operation): string {
+  return node.split("#", 1)[0]!;
 }
 
 function isEventual(operation: Operation): boolean {

@@ -150,6 +150,11 @@ export class ObservedStorage implements Storage {
     this.#onlooker.onIdentity(bytes);
   }
 
+  async setAside(name: string, identity: Uint8Array): Promise<void> {
+    await this.#storage.setAside!(name, identity);
+    this.#onlooker.onIdentity(identity);
+  }
+
   close(): Promise<void> {
     return this.#storage.close();
   }

@@ -289,10 +289,11 @@ export class SimCluster<E extends SimFront = Engine> {
       // After a loss of power the clock begins again, so earlier readings mean nothing then.
       clockOrigin: `${node.name} ${node.powerLosses}`,
       random: this.random.split(`node ${node.name} ${node.boot}`),
-      openStorage: async () => {
-        const storage = await openStorage({ port: node.disk.open(process), tailHost: node.disk.tailHost(process) });
+      openStorage: async ({ isCorrupt }) => {
+        const storage = await openStorage({ port: node.disk.open(process), tailHost: node.disk.tailHost(process), isCorrupt });
         if (told === undefined) return storage;
-        told.onRecovered(storage.recovered);
+        if (isCorrupt) this.observer!.wiped(node.name);
+        told.onRecovered(isCorrupt ? { identity: undefined, log: undefined } : storage.recovered);
         return new ObservedStorage(storage, told);
       },
       createTransport: (hello, events) =>

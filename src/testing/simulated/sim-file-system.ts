@@ -1,6 +1,6 @@
 /**
  * A simulated disk. It has sectors of 512 bytes. When the power is lost, each sector that was not
- * synced survives, is lost or becomes garbage, independently of the others. Directory entries that
+ * synced survives or is lost as a whole, independently of the others. Directory entries that
  * were not synced can be lost too. Faults can be planned. The disk decides everything with the
  * Random that it was given.
  *
@@ -29,6 +29,7 @@ export class SimulatedCrash extends Error {
   }
 }
 
+/** Sectors are atomic, so "garbage" is corruption, and only happens if a test chooses it. */
 export type SectorFate = "old" | "new" | "garbage";
 
 export interface CrashChoices {
@@ -153,11 +154,29 @@ export class SimFileSystem implements FileSystem {
 
   rename(from: string, to: string): void {
     this.#begin("rename", to);
+    if (this.#directories.has(from)) return this.#renameDirectory(from, to);
     const inode = this.#entries.get(from);
     if (inode === undefined) throw new FileError({ operation: "rename", path: from, errno: "ENOENT" });
     this.#entries.delete(from);
     this.#entries.set(to, inode);
     this.#unsyncedOperations.push({ kind: "rename", from, path: to, inode });
+  }
+
+  /** Like the creation of a directory, this is durable at once. */
+  #renameDirectory(from: string, to: string): void {
+    const moved = (path: string): string => (`${path}/`.startsWith(`${from}/`) ? to + path.slice(from.length) : path);
+    const rekey = (entries: Map<string, Inode>): Map<string, Inode> =>
+      new Map([...entries].map(([path, inode]) => [moved(path), inode]));
+    this.#entries = rekey(this.#entries);
+    this.#durableEntries = rekey(this.#durableEntries);
+    this.#unsyncedOperations = this.#unsyncedOperations.map((operation) => ({
+      ...operation,
+      path: moved(operation.path),
+      ...(operation.kind === "rename" ? { from: moved(operation.from) } : {}),
+    }));
+    const directories = [...this.#directories];
+    this.#directories.clear();
+    for (const directory of directories) this.#directories.add(moved(directory));
   }
 
   remove(path: string): void {
@@ -271,6 +290,15 @@ export class SimFileSystem implements FileSystem {
     const phantom = inode.phantom.get(sector);
     if (phantom !== undefined) inode.phantom.set(sector, flip(phantom));
     inode.durable[sector] = flip(inode.durable[sector] ?? ZEROS);
+  }
+
+  /** Replaces the sector at `offset` with random bytes, as a misdirected write would. */
+  garble(path: string, offset: number): void {
+    const inode = this.#inode(path);
+    const sector = Math.floor(offset / SIM_SECTOR_BYTES);
+    inode.pending.delete(sector);
+    inode.phantom.delete(sector);
+    inode.durable[sector] = this.#garbage();
   }
 
   /** Cuts a file to its first `bytes`. The change is durable at once. */
@@ -506,7 +534,7 @@ export class SimFileSystem implements FileSystem {
   }
 }
 
-const FATES: readonly SectorFate[] = ["old", "new", "garbage"];
+const FATES: readonly SectorFate[] = ["old", "new"];
 
 function parentOf(path: string): string {
   const slash = path.lastIndexOf("/");

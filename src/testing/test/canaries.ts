@@ -5,6 +5,7 @@
 import type { SwarmProfile } from "../fault-plan.ts";
 import {
   ALONE,
+  CORRUPTIONS,
   CROWDED,
   DISKS,
   ELECTIONS,
@@ -350,6 +351,24 @@ export const CANARIES: readonly Canary[] = [
         replace: "const began = this.#options.now();",
       },
     ],
+    profile: DISKS,
+    seedsMax: 10,
+  },
+  {
+    name: "recovery takes a damaged last group for a torn write",
+    edits: [{ file: "storage/log/segment.ts", find: `if (state !== "written") return undefined;`, replace: "" }],
+    profile: CORRUPTIONS,
+    seedsMax: 20,
+  },
+  {
+    name: "recovery ignores the shutdown record",
+    edits: [{ file: "storage/log/segment-recovery.ts", find: " && groupNumber >= recorded) return", replace: ") return" }],
+    profile: CORRUPTIONS,
+    seedsMax: 60,
+  },
+  {
+    name: "a restarted member serves eventual reads before it has caught up",
+    edits: [{ file: "node/data/kv-state.ts", find: "SHARED_OPEN, this.#caughtUp ? 1 : 0", replace: "SHARED_OPEN, 1" }],
     profile: DISKS,
     seedsMax: 10,
   },

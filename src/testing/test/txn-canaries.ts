@@ -115,8 +115,8 @@ export const TXN_CANARIES: readonly Canary[] = [
     edits: [
       {
         file: "node/consensus/reads.ts",
-        find: "return stalenessMsMax === undefined ? 0 : this.#fresh.index;",
-        replace: "return stalenessMsMax === undefined ? 0 : Math.min(0, this.#fresh.index);",
+        find: "return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;",
+        replace: "return stalenessMsMax === ANY_STALENESS ? 0 : Math.min(0, this.#fresh.index);",
       },
     ],
     profile: {

@@ -1,0 +1,160 @@
+/** Members with real disks that restart after their files have changed, or without a quorum. */
+import assert from "node:assert/strict";
+import { cpSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { EXIT } from "../cli/exit.ts";
+import { askerOf } from "../cli/test/auth-commands.ts";
+import { temporaryDirectory } from "../cli/test/processes.ts";
+import { Engine, EngineError, type LogRecord } from "../index.ts";
+import { serve } from "../server/index.ts";
+import { LocalCluster } from "./test/local-cluster.ts";
+
+function filesOf(directory: string): readonly string[] {
+  return readdirSync(directory, { recursive: true, encoding: "utf8" }).filter(
+    (name) => !name.startsWith("spare") && statSync(join(directory, name)).isFile(),
+  );
+}
+
+function copyFiles(from: string, to: string): void {
+  rmSync(to, { recursive: true, force: true });
+  for (const name of filesOf(from)) cpSync(join(from, name), join(to, name));
+}
+
+function flipBit(path: string, offset: number): void {
+  const bytes = readFileSync(path);
+  bytes[offset]! ^= 1 << (offset % 8);
+  writeFileSync(path, bytes);
+}
+
+test("a damaged directory opens with every acknowledged write, or is CORRUPT", async (context) => {
+  const root = temporaryDirectory(context);
+  const [clean, unclean, copy] = [join(root, "clean"), join(root, "unclean"), join(root, "copy")];
+  const open = (dataDir: string): Promise<Engine> =>
+    Engine.open({ dataDir, thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 });
+  const engine = await open(clean);
+  for (let i = 0; i < 6; i++) await engine.put(`key${i}`, "v".repeat(i * 200));
+  copyFiles(clean, unclean);
+  await engine.close();
+  const outcomes = { intact: 0, corrupt: 0 };
+  for (const directory of [clean, unclean]) {
+    for (const name of filesOf(directory)) {
+      const written = readFileSync(join(directory, name)).findLastIndex((byte) => byte !== 0);
+      for (let offset = written; offset >= 0; offset -= Math.ceil(written / 12)) {
+        const damages = [(path: string) => flipBit(path, offset)];
+        if (directory === clean) damages.push((path) => truncateSync(path, offset - (offset % 512)));
+        for (const damage of damages) {
+          copyFiles(directory, copy);
+          damage(join(copy, name));
+          try {
+            await using opened = await open(copy);
+            assert.equal(await opened.count({ prefix: "key" }), 6, `${name} at ${offset}`);
+            outcomes.intact++;
+          } catch (error) {
+            if (!EngineError.is(error, "CORRUPT")) throw error;
+            outcomes.corrupt++;
+          }
+        }
+      }
+    }
+  }
+  assert.ok(outcomes.intact > 0 && outcomes.corrupt > 0, JSON.stringify(outcomes));
+});
+
+for (const file of ["identity", "shutdown", ".log"]) {
+  test(`a member whose ${file} file is corrupt recovers by following the advice of its error`, async (context) => {
+    const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
+    context.after(() => cluster.end());
+    const [, , third] = await cluster.openAll();
+    await third!.put("key", "value");
+    await cluster.close("n3");
+    const dataDir = cluster.dataDir("n3");
+    flipBit(
+      join(
+        dataDir,
+        filesOf(dataDir).find((name) => name.endsWith(file))!,
+      ),
+      20,
+    );
+    await assert.rejects(cluster.open("n3"), { code: "CORRUPT", message: /start with ifWiped: "replace"/ });
+    // An intact identity still knows the other members.
+    const bootstrap = file === "identity" ? cluster.bootstrap : undefined;
+    await using engine = await Engine.open({
+      dataDir,
+      name: "n3",
+      bootstrap,
+      peer: { listen: cluster.bootstrap["n3"]! },
+      ifWiped: "replace",
+    });
+    await engine.waitReady({ timeoutMs: 60_000 });
+    assert.equal((await engine.get("key", { consistency: "eventual" }))?.text(), "value");
+    assert.deepEqual(
+      readdirSync(dataDir).filter((name) => name.startsWith("corrupt-")),
+      [`corrupt-${engine.memberId}`],
+    );
+  });
+}
+
+test("a follower whose disk was rolled back catches up under the same leader, which warns of it", async (context) => {
+  const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
+  context.after(() => cluster.end());
+  const logs: LogRecord[] = [];
+  const options = { electionTimeoutMs: 2_000, log: (record: LogRecord) => void logs.push(record) };
+  const engines = await Promise.all(["n1", "n2", "n3"].map((name) => cluster.open(name, options)));
+  const leader = await cluster.leader();
+  const { name, memberId } = engines.find((engine) => engine !== leader)!;
+  const [dataDir, old] = [cluster.dataDir(name), join(cluster.directory, "old")];
+  await cluster.engines.get(name)!.put("key", "before");
+  copyFiles(dataDir, old);
+  for (const value of "abc") await leader.put("key", value);
+  const raft = cluster.inside(leader.name).raft!;
+  while (raft.progress().some(({ id, matchIndex }) => id === memberId && matchIndex < raft.lastIndex)) await sleep(10);
+  const { term } = raft;
+  await cluster.close(name);
+  copyFiles(old, dataDir);
+  const follower = await cluster.open(name, options);
+  assert.equal((await follower.get("key"))?.text(), "c");
+  // A new leader, which only an overloaded machine elects, does not know what the follower acknowledged.
+  if (raft.term === term) assert.equal(logs.find(({ message }) => message.includes("lost log entries"))?.fields["member"], name);
+});
+
+test("a member that restarts without a quorum serves no data, but its health, members and local status", async (context) => {
+  const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
+  context.after(() => cluster.end());
+  const [first] = await cluster.openAll();
+  const { revision } = await first!.put("key", "value");
+  for (const name of ["n1", "n2", "n3"]) await cluster.close(name);
+  const engine = await cluster.open("n1");
+  const server = await serve(engine, { listen: "127.0.0.1:0" });
+  context.after(() => server.close());
+  const url = `http://${server.addresses[0]}`;
+  const post = (path: string, body: object = {}): Promise<Response> =>
+    fetch(`${url}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
+  const waiting = [post("kv/range", { key: "a2V5", serializable: true }), post("maintenance/status")];
+
+  const eventual = { consistency: "eventual", timeoutMs: 100 } as const;
+  for (const read of [engine.get("key", eventual), engine.count({ all: true }, eventual)].map((each) =>
+    each.catch((error: Error) => error.message),
+  ))
+    assert.match(String(await read), /has not caught up.*stalenessMsMax: Infinity/);
+  assert.ok((await engine.count({ all: true }, { consistency: "eventual", stalenessMsMax: Infinity })) <= 1);
+  for (const path of ["livez", "health?serializable=true", "metrics"])
+    assert.equal((await fetch(`${url}/${path}`)).status, 200, path);
+  assert.equal((await post("cluster/member/list")).status, 200);
+  assert.doesNotMatch(await (await post("maintenance/alarm")).text(), /revision/);
+  const status = await askerOf(server.addresses[0]!).ask("status");
+  assert.equal(status.code, EXIT.done, status.stderr);
+  assert.match(status.stdout, /revision +unknown until this member has caught up/);
+  assert.deepEqual(
+    (await Promise.all(waiting)).map((response) => response.status),
+    [503, 503],
+  );
+
+  await cluster.open("n2");
+  assert.equal((await engine.get("key", { consistency: "eventual" }))?.modRevision, revision);
+  await engine.waitReady();
+  await cluster.close("n2");
+  assert.match(await (await post("maintenance/status")).text(), new RegExp(`"revision":"${revision}"`));
+  assert.equal((await engine.get("key", eventual))?.modRevision, revision, "once it has caught up, it needs no quorum");
+});

@@ -1,0 +1,22 @@
+/**
+ * Records the number of the log's last group at a clean shutdown, in a file of its own. A log that
+ * was truncated, or that lost its last segment, would otherwise look complete. Group numbers never
+ * decrease, so the record remains a valid lower bound after the member restarts.
+ */
+import type { FileSystem } from "../../host/file-system.ts";
+import { loadSmallFile, saveSmallFile, type SmallFile } from "../small-file.ts";
+
+/** The magic number is "dend". */
+export const SHUTDOWN_FILE: SmallFile = { name: "shutdown", magic: 0x646e6564, description: "a shutdown record", bytesMax: 8 };
+
+export function saveShutdownRecord(fileSystem: FileSystem, directory: string, groupNumber: number): void {
+  const bytes = new Uint8Array(8);
+  new DataView(bytes.buffer).setFloat64(0, groupNumber, true);
+  saveSmallFile(fileSystem, directory, SHUTDOWN_FILE, bytes);
+}
+
+/** Returns the recorded group number, or 0 if there was no clean shutdown. Throws CORRUPT or INCOMPATIBLE. */
+export function loadShutdownRecord(fileSystem: FileSystem, directory: string): number {
+  const bytes = loadSmallFile(fileSystem, directory, SHUTDOWN_FILE);
+  return bytes === undefined ? 0 : new DataView(bytes.buffer).getFloat64(0, true);
+}
