@@ -20,6 +20,8 @@ interface Canary {
   readonly file: string;
   readonly replace: string;
   readonly by: string;
+  /** Removes a second safeguard that would mask the bug. */
+  readonly also?: Pick<Canary, "file" | "replace" | "by">;
   /** A story that finds the bug, where random schedules would take long. */
   readonly story?: stories.Story;
 }
@@ -136,6 +138,7 @@ const CANARIES: readonly Canary[] = [
     file: "read-index.js",
     replace: "Math.min(progress.matchIndex, leaderCommitIndex)",
     by: "leaderCommitIndex",
+    also: { file: "follower.js", replace: " && state.log.lastTerm === state.term", by: "" },
   },
   {
     bug: "a configuration outlives its truncated entry",
@@ -170,15 +173,17 @@ const directory: string = mkdtempSync(join(tmpdir(), "raft-canary-"));
 after(() => rmSync(directory, { recursive: true, force: true }));
 
 /** Copies the shipped modules, makes the replacement and loads the result. */
-async function plant({ bug, file, replace, by }: Canary, name: string): Promise<typeof Raft> {
+async function plant(canary: Canary, name: string): Promise<typeof Raft> {
   const core = join(directory, name);
   const source = fileURLToPath(new URL("..", import.meta.url));
   writeFileSync(join(directory, "package.json"), `{ "type": "module" }`);
   cpSync(source, core, { recursive: true, filter: (path) => !path.startsWith(join(source, "kv")) });
-  const path = join(core, "raft", file);
-  const text = readFileSync(path, "utf8");
-  assert.equal(text.split(replace).length, 2, `the place for "${bug}" is found once in ${file}`);
-  writeFileSync(path, text.replace(replace, by));
+  for (const { file, replace, by } of canary.also === undefined ? [canary] : [canary, canary.also]) {
+    const path = join(core, "raft", file);
+    const text = readFileSync(path, "utf8");
+    assert.equal(text.split(replace).length, 2, `the text for "${canary.bug}" occurs once in ${file}`);
+    writeFileSync(path, text.replace(replace, by));
+  }
   const module = (await import(pathToFileURL(join(core, "raft", "raft.js")).href)) as { readonly Raft: typeof Raft };
   return module.Raft;
 }

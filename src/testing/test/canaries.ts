@@ -416,6 +416,7 @@ export const CANARIES: readonly Canary[] = [
         "const commitIndex = Math.min(progress.matchIndex, leaderCommitIndex);",
         "const commitIndex = leaderCommitIndex;",
       ),
+      raft("follower.ts", " && state.log.lastTerm === state.term", ""),
     ],
     // A leader that was cut off returns with entries that must be replaced.
     profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },

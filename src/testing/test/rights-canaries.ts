@@ -86,7 +86,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
       gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
     ],
     profile: RIGHTS,
-    seedsMax: 2,
+    seedsMax: 12,
   },
   {
     name: "a member without a majority keeps serving reads",
