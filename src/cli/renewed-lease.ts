@@ -12,6 +12,7 @@ import type { World } from "./command.ts";
 import { EXIT, ExitError, isAccessRefused, usageError, withLoginRemedy } from "./exit.ts";
 import { pause } from "./pause.ts";
 import type { Remote } from "./remote.ts";
+import { withTimeLimit } from "./time-limit.ts";
 
 /** The option of every command that holds something. */
 export const TTL_OPTION: OptionSpec = {
@@ -170,7 +171,7 @@ async function grant(
  * gone. Rejects if there is no answer in time.
  */
 export async function renew(remote: Remote, lease: string, timeoutMs: number, signal: AbortSignal): Promise<number> {
-  const limited = AbortSignal.any([signal, AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)))]);
+  const limited = withTimeLimit(signal, Math.max(1, timeoutMs));
   for await (const { TTL } of remote.stream("etcdserverpb.Lease", "LeaseKeepAlive", { ID: lease }, { signal: limited }))
     return TTL;
   throw new ExitError(EXIT.unavailable, "the server ended the stream");

@@ -6,6 +6,7 @@ import { EXIT, ExitError, usageError } from "../exit.ts";
 import { pause } from "../pause.ts";
 import { timeoutOf } from "../remote.ts";
 import { leaveRecoveryRequest, takeRecoveryAnswer, withdrawRecoveryRequest } from "../root-recovery.ts";
+import { withTimeLimit } from "../time-limit.ts";
 import { newPassword, PASSWORD_OPTIONS } from "./user.ts";
 
 const TIMEOUT_MS = 20_000;
@@ -49,7 +50,7 @@ export const authRecover: ProgramCommand = {
     }
     const id = randomUUID();
     await leaveRecoveryRequest(directory, { hash, id });
-    await awaitAnswer(directory, id, AbortSignal.any([world.signal, AbortSignal.timeout(Math.ceil(timeoutMs))]));
+    await awaitAnswer(directory, id, withTimeLimit(world.signal, timeoutMs));
     await printAnswer(line, world, { user: "root", applied: true }, "user root has the new password, and the role root\n");
     return EXIT.done;
   },

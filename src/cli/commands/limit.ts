@@ -16,6 +16,7 @@ import { printAnswer, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
 import { jsonBytes, shown, shownOnTerminal, size, table } from "../output.ts";
 import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
+import { withTimeLimit } from "../time-limit.ts";
 import { accountsCommand, nameOf } from "./role.ts";
 
 const SUBJECT_WORDS: readonly WordSpec[] = [{ name: "kind" }, { name: "name" }];
@@ -34,7 +35,7 @@ async function ask<K extends RemoteAnswer["kind"]>(
   request: MessageInit<"d_engine.remote.Request">,
   kind: K,
 ): Promise<RemoteAnswer & { readonly kind: K }> {
-  const signal = AbortSignal.any([world.signal, AbortSignal.timeout(remote.timeoutMs + GRACE_MS)]);
+  const signal = withTimeLimit(world.signal, remote.timeoutMs + GRACE_MS);
   const numbered = { ...request, id: 1, timeout_ms: remote.timeoutMs };
   try {
     for await (const message of remote.stream("d_engine.remote.Remote", "Calls", numbered, { signal })) {
