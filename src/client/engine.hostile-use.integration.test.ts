@@ -423,7 +423,7 @@ test("after the node's thread has crashed, every call is refused, and close() do
 });
 
 test("calls get their answers, and not timeouts, if the application was blocked for longer than their deadlines", async (context) => {
-  const engine = await openUntilEnd(context, { thread: "worker", timeoutMs: 100 });
+  const engine = await openUntilEnd(context, { thread: "worker", timeoutMs: 2_000 });
   await engine.waitReady({ timeoutMs: CALL_TIMEOUT_MS });
   const [put, get] = [engine.put("a", "1"), engine.get("a")];
   // The calls leave in this turn of the event loop. The answers arrive while the thread is

@@ -21,7 +21,7 @@ for (const mode of modes) {
     for (const { name, run } of clientSuite) {
       test(name, async () => {
         const directory = temporaryDirectory();
-        const engine = await Engine.open(mode.options(join(directory, "data")));
+        const engine = await Engine.open({ ...mode.options(join(directory, "data")), timeoutMs: 30_000 });
         try {
           await run(engine);
         } finally {

@@ -5,7 +5,7 @@ import { clientSuite } from "./test/client-suite.ts";
 describe("the embedded engine: memory, inline", () => {
   for (const { name, run } of clientSuite) {
     test(name, async (context) => {
-      const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+      const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 30_000 });
       context.after(() => engine.close());
       await run(engine);
     });

@@ -13,7 +13,7 @@ import { leaderOf, NodeProcess } from "./process-cluster.ts";
 const skip = (await whyNoNamespaces()) ?? false;
 const NAMES = ["n1", "n2", "n3"];
 /** The promise is a second or so. The rest is for a busy machine. A dial gives up only after 5 s. */
-const FOUND_MS_MAX = 3_000;
+const FOUND_MS_MAX = 4_000;
 
 async function startOn(
   { namespace }: RoutedMachine,

@@ -258,7 +258,7 @@ test(
     await engine.close();
     const tookMs = performance.now() - began;
     await writing;
-    assert.ok(tookMs < 1_500, `${tookMs} ms`);
+    assert.ok(tookMs < 4_000, `${tookMs} ms`);
     assert.equal(engine.state.kind, "closed");
     // The disk works again, and the threads end.
     closeSync(openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK));

@@ -74,7 +74,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     const { address, auth } = await startServedWithUsers(context, APP_KEYS);
     const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN });
     const watch = client.watch("app/k");
-    const lock = await client.lock("app/l", { ttlMs: 1_000 });
+    const lock = await client.lock("app/l", { ttlMs: 2_000 });
     await auth.changePassword("app", "another");
     const refused = { code: "UNAUTHENTICATED", message: /authentication failed/, mayHaveApplied: false };
     const began = performance.now();
@@ -123,9 +123,9 @@ test("the thread that renews leases logs in again while the application is block
   const client = await connected(context, { endpoints, ...PATIENT, auth: ROOT_LOGIN, log });
   await client.auth.addUser({ name: "root", password: "right", roles: ["root"] });
   await client.auth.enable();
-  const lease = await client.lease({ ttlMs: 2_000 });
+  const lease = await client.lease({ ttlMs: 4_000 });
   while (!messages.includes("connected")) await sleep(10);
-  block(2_500);
+  block(4_500);
   assert.ok(lease.remainingMs() > 0);
   await client.put("k", "v", { lease });
   assert.ok(messages.includes("the connection is lost"), "the stream has ended with its token");

@@ -15,10 +15,10 @@ test("a lease is renewed while its application is blocked, but not inline, and n
   const messages: string[] = [];
   const options = { endpoints: addresses, connectTimeoutMs: 10_000 };
   const log = ({ message, fields }: LogRecord): void => void (fields["thread"] ?? messages.push(message));
-  const client = await connected(context, { ...options, silenceMsMax: 2_000, log });
+  const client = await connected(context, { ...options, silenceMsMax: 4_000, log });
   const inline = await (await connected(context, { ...options, thread: "inline" })).lease({ ttlMs: 2_000 });
-  const [kept, impatient] = await Promise.all([client.lease({ ttlMs: 2_000 }), client.lease({ ttlMs: 2_000, appLagMsMax: 100 })]);
-  block(2_600);
+  const [kept, impatient] = await Promise.all([client.lease({ ttlMs: 4_000 }), client.lease({ ttlMs: 2_000, appLagMsMax: 100 })]);
+  block(4_600);
   assert.deepEqual([kept.remainingMs() > 0, inline.remainingMs(), impatient.remainingMs()], [true, 0, 0]);
   await client.put("k", "v", { lease: kept });
   assert.ok(!messages.includes("the connection is lost"), "a client does not take its own absence for silence");

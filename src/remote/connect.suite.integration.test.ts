@@ -5,11 +5,13 @@ import { startServed } from "../server/test/wire.ts";
 import { connected } from "./test/clients.ts";
 import { APP_LOGIN, ROOT_LOGIN, startServedWithUsers } from "./test/users.ts";
 
+const PATIENT = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };
+
 describe("connect() to this package's server", () => {
   for (const { name, run } of clientSuite) {
     test(name, { timeout: 60_000 }, async (context) => {
       const { address } = await startServed(context, {}, { thread: "inline" });
-      const client = await connected(context, address);
+      const client = await connected(context, { endpoints: [address], ...PATIENT });
       await run(client);
       await client.close();
     });
@@ -31,7 +33,7 @@ describe("connect() to this package's server, as a user while auth is on", { con
     test(name, { timeout: 60_000 }, async (context) => {
       const { address } = await startServedWithUsers(context, { all: true });
       const auth = FOR_ROOT.some((beginning) => name.startsWith(beginning)) ? ROOT_LOGIN : APP_LOGIN;
-      await run(await connected(context, { endpoints: [address], connectTimeoutMs: 10_000, thread: "inline", auth }));
+      await run(await connected(context, { endpoints: [address], ...PATIENT, thread: "inline", auth }));
     });
   }
 });

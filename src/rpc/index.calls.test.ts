@@ -36,6 +36,8 @@ test("A handler may answer at once or later, and the client receives the error t
 test("A deadline ends the call on both sides", async (context) => {
   const { server, port, seen } = await startServer(context);
   const client = startClient(context, port);
+  // Connecting must not use up the deadline.
+  await client.unary(Echo, EMPTY);
   await assert.rejects(client.unary(Hang, EMPTY, { timeoutMs: 300 }), { code: GrpcStatus.DEADLINE_EXCEEDED });
   await until(() => seen.cancelled === 1 && server.runningCalls === 0);
   // A call that has no time left is not sent.

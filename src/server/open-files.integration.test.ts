@@ -13,6 +13,7 @@ import { createInterface } from "node:readline";
 import { test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
 import { setTimeout } from "node:timers/promises";
+import { until } from "../host/test/until.ts";
 
 const FILES_MAX = 256;
 const skip = process.platform === "win32" ? "there is no ulimit" : false;
@@ -59,8 +60,9 @@ test("idle connections do not take the descriptors that the node needs", { skip,
   assert.ok(closed.size < sockets.length - FILES_MAX / 2, `${closed.size} of ${sockets.length} were refused`);
   // When some connections have ended, there are free descriptors again.
   for (const socket of sockets) socket.destroy();
-  await setTimeout(100);
-  assert.equal((await fetch(`http://${address}/health`)).status, 200);
+  let response: Response | undefined;
+  await until(async () => (response = await fetch(`http://${address}/health`).catch(() => undefined)) !== undefined);
+  assert.equal(response?.status, 200);
 });
 
 test("a node waits while its process has no free descriptor, and then continues", { skip, timeout: 120_000 }, async (context) => {

@@ -20,7 +20,7 @@ interface Members {
 async function openMembers(context: TestContext, options: Pick<EngineOptions, "limits"> = {}): Promise<Members> {
   const names = ["n1", "n2", "n3"];
   const bootstrap = await freeAddresses(names);
-  const times = { electionTimeoutMs: 400, heartbeatMs: 40 };
+  const times = { electionTimeoutMs: 1_000, heartbeatMs: 40 };
   const engines = await Promise.all(
     names.map((name) =>
       Engine.open({ dataDir: "memory:", name, bootstrap, peer: { listen: bootstrap[name]! }, ...times, ...options }),

@@ -91,7 +91,7 @@ void test(
       const clients = servers.addresses.map((address) => new WireClient(context, address));
       const [first, second] = clients as [WireClient, WireClient];
       const lease = "0000000000000005";
-      await first.call("etcdserverpb.Lease", "LeaseGrant", { ID: lease, TTL: 2 });
+      await first.call("etcdserverpb.Lease", "LeaseGrant", { ID: lease, TTL: 4 });
       for (const key of ["b", "a", "c"])
         await second.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes("v"), lease });
       const { leader } = await first.call("etcdserverpb.Maintenance", "Status", {});

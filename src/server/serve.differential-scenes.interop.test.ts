@@ -21,8 +21,8 @@ void test(
   async (context) => {
     await playBefore(context, async (client) => {
       const { told, revisions, close } = eventsOf(client);
-      await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(5), TTL: 4 });
       const grantedAt = performance.now();
+      await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(5), TTL: 4 });
       const keys = ["z", "a", "m", "a/1"];
       for (const key of keys) await client.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes("v"), lease: id(5) });
       // One key leaves the lease, and one is deleted earlier.

@@ -124,7 +124,7 @@ for (const [name, start, skip] of SERVERS) {
       await Promise.all(increments);
       assert.equal(await etcd.get("counter").number(), 4);
       // A watch from revision 1 must see every change of a key with a lease.
-      const lease = etcd.lease(2, { autoKeepAlive: true });
+      const lease = etcd.lease(5, { autoKeepAlive: true });
       await lease.put("kept").value("1");
       const watcher = await etcd.watch().key("kept").withPreviousKV().startRevision("1").create();
       const gone = new Promise<string>((resolve) => watcher.on("delete", (_kv, before) => resolve(before!.value.toString())));

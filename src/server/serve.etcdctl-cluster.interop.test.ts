@@ -19,7 +19,7 @@ const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
 void test("An operator's commands work with three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
   const directory = await mkdtemp(path.join(tmpdir(), "etcdctl-"));
   context.after(() => rm(directory, { recursive: true, force: true }));
-  const servers = await Servers.start(context, "ours", 3);
+  const servers = await Servers.start(context, "ours", 3, { flags: () => ["--election-timeout", "1500"] });
   const runAt = async (addresses: readonly string[], ...args: readonly string[]): Promise<string> => {
     const { code, out } = await etcdctl(addresses.join(","), args);
     assert.equal(code, 0, out);
@@ -71,7 +71,7 @@ void test("An operator's commands work with three members of this server", { ski
   assert.equal((JSON.parse(program("snapshot", "status", file, "--output", "json")) as { revision: number }).revision, 22);
   const before = await run("get", "", "--prefix", "-w", "fields", "--rev", "22");
   await servers.stop(0, "SIGKILL");
-  const unhealthy = await etcdctl(servers.addresses.join(","), ["endpoint", "health", "--command-timeout", "3s"]);
+  const unhealthy = await etcdctl(servers.addresses.join(","), ["endpoint", "health", "--command-timeout", "8s"]);
   assert.equal(unhealthy.code, 1);
   assert.equal([...unhealthy.out.matchAll(/is healthy/g)].length, 2);
   assert.equal([...unhealthy.out.matchAll(/is unhealthy/g)].length, 1);

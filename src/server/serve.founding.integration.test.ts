@@ -45,7 +45,7 @@ test("each answer of a member has the id of its cluster, which is not known befo
     );
   const [noId, noLeader, noTime] = ["0000000000000000", 14, 4];
   // The status says for whom the member waits. A hash and the state of auth wait until the rights are known.
-  assert.deepEqual(await idsOf(first.client, 300), [noId, noLeader, noTime, noLeader, noTime, noTime, noTime, noTime]);
+  assert.deepEqual(await idsOf(first.client, 1_500), [noId, noLeader, noTime, noLeader, noTime, noTime, noTime, noTime]);
   const second = await open("n2");
   await Promise.all([first, second].map(({ engine }) => engine.waitReady()));
   const { clusterId } = first.engine;

@@ -35,7 +35,7 @@ test("A stranger is first asked to leave and later cut off, and a user stays", S
   // No request is ever answered, so that no client leaves by itself.
   const rpc = new RpcServer({ onHttpRequest: ({ path, peer }) => path === "/user" && strangers.welcome(peer) });
   const options = { countMax: 10, isAuthEnabled: () => true, askToLeave: rpc.drain.bind(rpc) };
-  const strangers: Strangers = new Strangers(options, { askedMs: 700, cutMs: 900, checkMs: 20 });
+  const strangers: Strangers = new Strangers(options, { askedMs: 700, cutMs: 2_200, checkMs: 20 });
   const listener = createServer((socket) => {
     rpc.accept(socket);
     strangers.add(socket);

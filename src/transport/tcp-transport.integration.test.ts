@@ -62,13 +62,13 @@ test("two members exchange frames on all lanes", SOON, async (t) => {
 });
 
 test("the bytes between two members and the times of their pings are counted", SOON, async (t) => {
+  const began = performance.now();
   const limits = { beatMs: 20 };
   const a = await open(t, 1, { limits });
   const b = await open(t, 2, { limits });
   introduce(a, b);
   await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
   const seenBy = (member: TestMember): PeerTraffic => member.transport.traffic!()[0]!;
-  const began = performance.now();
   const before = seenBy(a).sentBytes;
   a.send(b, "bulk", "x".repeat(100_000));
   await b.until(() => b.received.length === 1);
@@ -316,7 +316,7 @@ test("if somebody else answers where a member has called from, its own address i
   const calledAt = performance.now();
   b.transport.setPeers([a.address]);
   await a.untilReport(`up ${b.id}`);
-  assert.ok(performance.now() - calledAt < 2_000, "after a refusal, a link waits for 2.5 to 5 s");
+  assert.ok(performance.now() - calledAt < 2_400, "after a refusal, a link waits for 2.5 to 5 s");
   assert.deepEqual(a.reports, [`up ${b.id}`]);
 });
 
@@ -637,7 +637,7 @@ test("a member that refuses and then calls is dialled again at once, even if its
   const refusedAt = performance.now();
   listener.peers[0]!.say("control", encodeRefusal("joining: not yet"));
   await eventually(() => listener.peers.length === 2);
-  assert.ok(performance.now() - refusedAt < 1_500, "without the call, the next dial comes after 2.5 s at the earliest");
+  assert.ok(performance.now() - refusedAt < 2_400, "without the call, the next dial comes after 2.5 s at the earliest");
 });
 
 test("the text of a refusal is always shown as one line", SOON, async (t) => {

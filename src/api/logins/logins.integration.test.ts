@@ -128,13 +128,13 @@ test("the common name of a certificate, or a chosen alternative name, is a user,
 
 describe("as time passes", { concurrency: true }, () => {
   test("a simple token lives while it is used, also at a server that never sees it, and ends when it is idle", async (t) => {
-    const { client, engine } = await startWithAccounts(t, { tokenTtlMs: 1_000 });
-    const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, auth: { tokenTtlMs: 1_000 } });
+    const { client, engine } = await startWithAccounts(t, { tokenTtlMs: 2_000 });
+    const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, auth: { tokenTtlMs: 2_000 } });
     t.after(() => server.close({ timeoutMs: 0 }));
     const other = new WireClient(t, server.addresses[0]!);
     const [used, idle] = [await logIn(client, "ann"), await logIn(client, "ann")];
     assert.equal(await readWith(other, idle), "ok");
-    for (let i = 0; i < 11; i++) assert.equal(await sleep(200).then(() => readWith(client, used)), "ok");
+    for (let i = 0; i < 22; i++) assert.equal(await sleep(200).then(() => readWith(client, used)), "ok");
     assert.equal(await readWith(other, used), "ok");
     assert.deepEqual([await readWith(client, idle), await readWith(other, idle)], [BAD_TOKEN, BAD_TOKEN]);
   });

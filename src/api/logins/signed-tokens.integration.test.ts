@@ -65,7 +65,7 @@ test("a signed token survives changes of other people, and ends with its user's 
 
 test("a token that is in use expires, and its stream ends with it only where a setting says so", async (t) => {
   const outcomes = [true, false].map(async (endStreamsWithToken) => {
-    const { client } = await startWithAccounts(t, { signedTokens: KINDS[3], tokenTtlMs: 2_000, endStreamsWithToken });
+    const { client } = await startWithAccounts(t, { signedTokens: KINDS[3], tokenTtlMs: 3_000, endStreamsWithToken });
     const token = await logIn(client, "ann");
     assert.equal(await readWith(client, token), "ok");
     const watch = client.stream("etcdserverpb.Watch", "Watch", { headers: ["token", token] });

@@ -30,6 +30,8 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
 
     await Promise.all([servers.stop(1, "SIGKILL"), servers.stop(2, "SIGKILL")]);
     await member!.said(/ready to serve[\s\S]*no (leader|majority)/);
+    // An earlier election can match the pattern above.
+    await member!.said(/state noQuorum(?![\s\S]*state ready)/);
     await local.fails(`${recover} --new-user-password x --timeout 1100ms`, EXIT.unavailable, /has no majority/);
     assert.deepEqual(leftOver(directories[0]!), []);
   });

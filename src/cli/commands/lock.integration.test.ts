@@ -85,9 +85,9 @@ test(
     const { address, program: server } = await startServer(context);
     const file = path.join(temporaryDirectory(context), "pids");
     // The script ignores SIGTERM.
-    const script = `trap "echo told" TERM; echo $$ > ${file}; echo held; while :; do sleep 0.05; done`;
-    const stubborn = new Program(context, ["lock", "--ttl", "2", "--endpoints", address, "n", "--", "sh", "-c", script]);
-    const plain = new Program(context, ["lock", "--ttl", "2", "--endpoints", address, "m"]);
+    const script = `trap "echo told" TERM; echo $$ > ${file}; echo held; while :; do sleep 0.01; done`;
+    const stubborn = new Program(context, ["lock", "--ttl", "5", "--endpoints", address, "n", "--", "sh", "-c", script]);
+    const plain = new Program(context, ["lock", "--ttl", "5", "--endpoints", address, "m"]);
     await Promise.all([stubborn.said(/held/), plain.said(/^m\//)]);
     server.child.kill("SIGSTOP");
     context.after(() => server.child.kill("SIGCONT"));

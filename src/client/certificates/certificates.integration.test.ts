@@ -46,6 +46,8 @@ test(
         dataDir: path.join(directory, `${name}.data`),
         name,
         bootstrap,
+        electionTimeoutMs: 3_000,
+        timeoutMs: 20_000,
         peer: { listen: bootstrap[name]!, tls: { cert: file("cert"), key: file("key"), ca: file("ca"), client } },
         log: (record) => logged.push({ name, ...record }),
       });

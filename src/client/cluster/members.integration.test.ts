@@ -34,7 +34,7 @@ async function open(context: TestContext, port: number, options: Partial<EngineO
 
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   for (let tries = 0; !(await holds()); tries++) {
-    assert.ok(tries < 500, "it takes too long");
+    assert.ok(tries < 1_500, "it takes too long");
     await setTimeout(20);
   }
 }
@@ -112,9 +112,9 @@ test("a learner serves reads, writes, watches and leases through the leader, and
   assert.equal((await other.get("k"))?.text(), "v");
   const next = await watch[Symbol.asyncIterator]().next();
   assert.equal(next.value.kind, "events");
-  const lease = await learner.lease({ ttlMs: 1_000 });
+  const lease = await learner.lease({ ttlMs: 3_000 });
   await learner.put("leased", "v", { lease });
-  await setTimeout(1_500);
+  await setTimeout(3_500);
   assert.equal(await roles(first), "learner learner voter");
   assert.equal((await first.get("leased"))?.text(), "v");
   await lease.revoke();

@@ -78,9 +78,9 @@ test("watches of several attached engines get every event, and all engines read 
 test("an attached engine keeps its lease alive, and the lease expires after the engine was closed", async () => {
   await withEngine(async (engine) => {
     const attached = await attachEngine(createEngineHandle(engine));
-    const lease = await attached.lease({ ttlMs: 300 });
+    const lease = await attached.lease({ ttlMs: 1_500 });
     await attached.put("held", "1", { lease });
-    const unkept = await engine.lease({ ttlMs: 900, keepAlive: false });
+    const unkept = await engine.lease({ ttlMs: 4_500, keepAlive: false });
     await engine.put("unkept", "1", { lease: unkept });
     const gone = engine.watch("held", { only: "deletes" });
     // By now three times its time to live have passed.
@@ -152,7 +152,7 @@ test("when a thread with an attached engine is terminated, its leases end and th
       import { parentPort, workerData } from "node:worker_threads";
       const { attachEngine } = await import(workerData.url);
       const engine = await attachEngine(workerData.handle);
-      const lease = await engine.lease({ ttlMs: 300 });
+      const lease = await engine.lease({ ttlMs: 2_000 });
       await engine.put("thread", "here", { lease });
       const watch = engine.watch({ prefix: "w" });
       for (let i = 0; i < 100; i++) void engine.put("x" + i, "y").catch(() => {});

@@ -3,6 +3,7 @@
  * and through connect() to this package's server and to real etcds.
  */
 import assert from "node:assert/strict";
+import { until as eventually } from "../../host/test/until.ts";
 import type { Client } from "../client.ts";
 import type { WatchBatch } from "../watch.ts";
 import { counterSuite } from "./counter-suite.ts";
@@ -295,7 +296,7 @@ export const clientSuite: readonly ClientCase[] = [
   {
     name: "a lease that is kept alive outlives its time to live, and any other lease expires with its keys",
     run: async (client, server) => {
-      const ttlMs = 2_000;
+      const ttlMs = 3_000;
       const kept = await client.lease({ ttlMs });
       const requestedAt = performance.now();
       const left = await client.lease({ ttlMs, keepAlive: false });
@@ -323,6 +324,8 @@ export const clientSuite: readonly ClientCase[] = [
       await aborted(kept.signal);
       assert.equal(await client.get("kept"), undefined);
       await kept.close();
+      // Later cases may share the cluster, and compare its list of leases.
+      await eventually(async () => (await client.leases.get(abandoned.id)) === undefined);
     },
   },
   {

@@ -112,10 +112,10 @@ export const lockSuite: readonly ClientCase[] = [
       own.abort();
       const impatient = client.lock("busy", { signal: other.signal });
       await queued(client, "busy", 2);
-      const late = client.lock("busy", { timeoutMs: 300 });
+      const late = client.lock("busy", { timeoutMs: 1_500 });
       other.abort();
       await assert.rejects(impatient, code("ABORTED"));
-      const details = { timeoutMs: 300, waitedFor: "lock", holder: "the billing pod" };
+      const details = { timeoutMs: 1_500, waitedFor: "lock", holder: "the billing pod" };
       await assert.rejects(late, { code: "TIMEOUT", details, message: /the billing pod/ });
       await queued(client, "busy", 1);
       holder.throwIfLost();

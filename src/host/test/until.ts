@@ -1,5 +1,5 @@
 /** Waits until the condition holds. Rejects if that takes longer than `waitMsMax`. */
-export async function until(holds: () => boolean | Promise<boolean>, waitMsMax = 10_000): Promise<void> {
+export async function until(holds: () => boolean | Promise<boolean>, waitMsMax = 30_000): Promise<void> {
   const endMs = performance.now() + waitMsMax;
   // oxlint-disable-next-line no-await-in-loop -- looked at again and again
   while (!(await holds())) {

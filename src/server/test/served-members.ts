@@ -42,7 +42,7 @@ export class Served {
       name,
       bootstrap,
       peer,
-      electionTimeoutMs: 400,
+      electionTimeoutMs: 1_500,
       heartbeatMs: 40,
       timeoutMs: 20_000,
     });

@@ -8,7 +8,7 @@ import { maintenanceSuite } from "../../test/maintenance-suite.ts";
 describe("a namespace keeps the promises of every client, and writes nothing outside of its prefix", () => {
   for (const { name, run } of clientSuite.filter((each) => !maintenanceSuite.includes(each))) {
     test(name, async (context) => {
-      const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+      const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 30_000 });
       context.after(() => engine.close());
       // Some cases compact history to see what other calls do then.
       await run(Object.assign(engine.namespace("n/"), { maintenance: engine.maintenance }));
