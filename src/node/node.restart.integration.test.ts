@@ -79,12 +79,17 @@ for (const file of ["identity", "shutdown", ".log"]) {
     );
     await assert.rejects(cluster.open("n3"), { code: "CORRUPT", message: /start with ifWiped: "replace"/ });
     // An intact identity still knows the other members.
+    const peer = { listen: cluster.bootstrap["n3"]! };
+    if (file === "identity") {
+      const nameless = Engine.open({ dataDir, peer, join: [cluster.bootstrap["n1"]!], ifWiped: "replace" });
+      await assert.rejects(nameless, { code: "CORRUPT", message: /give this member's `name`/ });
+    }
     const bootstrap = file === "identity" ? cluster.bootstrap : undefined;
     await using engine = await Engine.open({
       dataDir,
       name: "n3",
       bootstrap,
-      peer: { listen: cluster.bootstrap["n3"]! },
+      peer,
       ifWiped: "replace",
     });
     await engine.waitReady({ timeoutMs: 60_000 });
@@ -124,7 +129,14 @@ test("a member that restarts without a quorum serves no data, but its health, me
   context.after(() => cluster.end());
   const [first] = await cluster.openAll();
   const { revision } = await first!.put("key", "value");
+  // The last configuration is in the log only, as after kill -9.
+  await first!.cluster.demote(cluster.engines.get("n3")!.memberId);
+  const [dataDir, image] = [cluster.dataDir("n1"), join(cluster.directory, "image")];
+  await first!.put("synced", "");
+  while (cluster.inside("n1").raft!.persistedIndex < cluster.inside("n1").raft!.lastIndex) await sleep(10);
+  copyFiles(dataDir, image);
   for (const name of ["n1", "n2", "n3"]) await cluster.close(name);
+  copyFiles(image, dataDir);
   const engine = await cluster.open("n1");
   const server = await serve(engine, { listen: "127.0.0.1:0" });
   context.after(() => server.close());
@@ -138,10 +150,15 @@ test("a member that restarts without a quorum serves no data, but its health, me
     each.catch((error: Error) => error.message),
   ))
     assert.match(String(await read), /has not caught up.*stalenessMsMax: Infinity/);
-  assert.ok((await engine.count({ all: true }, { consistency: "eventual", stalenessMsMax: Infinity })) <= 1);
+  assert.ok((await engine.count({ all: true }, { consistency: "eventual", stalenessMsMax: Infinity })) <= 2);
+  await assert.rejects(engine.maintenance.hash({ timeoutMs: 100 }), { code: "TIMEOUT" });
+  await assert.rejects(engine.maintenance.backup({ timeoutMs: 100 })[Symbol.asyncIterator]().next(), { code: "TIMEOUT" });
+  const watch = engine.watch("key", { fromRevision: 1 });
+  let isWatching = false;
+  const watching = watch.ready().then(() => (isWatching = true));
   for (const path of ["livez", "health?serializable=true", "metrics"])
     assert.equal((await fetch(`${url}/${path}`)).status, 200, path);
-  assert.equal((await post("cluster/member/list")).status, 200);
+  assert.equal(((await (await post("cluster/member/list")).json()) as { members: unknown[] }).members.length, 3);
   assert.doesNotMatch(await (await post("maintenance/alarm")).text(), /revision/);
   const status = await askerOf(server.addresses[0]!).ask("status");
   assert.equal(status.code, EXIT.done, status.stderr);
@@ -151,10 +168,13 @@ test("a member that restarts without a quorum serves no data, but its health, me
     [503, 503],
   );
 
+  assert.equal(isWatching, false);
+
   await cluster.open("n2");
+  await watching;
   assert.equal((await engine.get("key", { consistency: "eventual" }))?.modRevision, revision);
   await engine.waitReady();
   await cluster.close("n2");
-  assert.match(await (await post("maintenance/status")).text(), new RegExp(`"revision":"${revision}"`));
+  assert.match(await (await post("maintenance/status")).text(), new RegExp(`"revision":"${revision + 1}"`));
   assert.equal((await engine.get("key", eventual))?.modRevision, revision, "once it has caught up, it needs no quorum");
 });

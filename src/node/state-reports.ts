@@ -162,7 +162,7 @@ export class StatusReport {
     const { identity, options, transport } = this.#context;
     if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#configurationKey !== configurationIndex) {
       this.#configurationKey = configurationIndex;
-      const { incoming, outgoing, members, featureLevel } = raft.configuration;
+      const { incoming, outgoing, members } = raft.configuration;
       // The first configurations in the log of a member that has joined do not name it yet.
       const hasJoined = raft.commitIndex >= (identity.joinedIndex ?? 0);
       this.#removed ||= hasJoined && members.every(({ id }) => id !== identity.memberId);
@@ -170,16 +170,10 @@ export class StatusReport {
       this.#replaces =
         members.some(({ id, name }) => name === identity.name && id !== identity.memberId) &&
         (outgoing.length > 0 || !incoming.includes(identity.memberId));
-      this.#members = {
-        members: members.map((member) => ({
-          ...member,
-          role: incoming.includes(member.id) || outgoing.includes(member.id) ? "voter" : "learner",
-        })),
-        leader,
-        index: configurationIndex,
-        featureLevel,
-      };
+      this.#members = membersOf(raft);
     }
+    // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
+    if (raft !== undefined && this.#configurationKey < 0) this.#members = membersOf(raft);
     this.#members = { ...this.#members, leader };
     this.#status = {
       state: this.#state(inTerm),
@@ -217,4 +211,10 @@ export class StatusReport {
     if (space.refusal !== undefined) return { kind: "full", error: toWire(space.error()) };
     return this.#told.hasCaughtUp ? { kind: "ready" } : { kind: "starting", phase: "catchingUp", progress: 0 };
   }
+}
+
+function membersOf({ configuration, configurationIndex: index, leader }: Raft): MembersState {
+  const { incoming, outgoing, members, featureLevel } = configuration;
+  const roleOf = (id: MemberId): "voter" | "learner" => (incoming.includes(id) || outgoing.includes(id) ? "voter" : "learner");
+  return { members: members.map((member) => ({ ...member, role: roleOf(member.id) })), leader, index, featureLevel };
 }

@@ -106,7 +106,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
  */
 async function caughtUp({ backend }: ServiceContext): Promise<void> {
   const { node } = backend;
-  if (node.hasCaughtUp || backend.clusterId === "" || !node.live || node.corrupt) return;
+  if (node.hasCaughtUp || backend.clusterId === "" || !node.live || node.corrupt || node.full) return;
   await new Promise<unknown>((resolve, reject) => {
     backend.read(Uint8Array.of(0), "eventual", { take: resolve, reject });
   }).catch((error: unknown) => Promise.reject(wireError(error) as Error));

@@ -208,7 +208,7 @@ export class WatchStream {
     const watch = this.#watches.get(id);
     if (watch === undefined && !this.#compacted.delete(id)) return;
     // The watch may not be registered yet. Its creation must be answered before its cancellation.
-    if (watch !== undefined) this.onCreated(watch, this.context.backend.revision());
+    if (watch !== undefined) this.onCreated(watch, this.context.header().revision ?? 0);
     this.#forget(id);
     this.#unanswered.push({ watch: undefined, response: { header: this.context.header(), watch_id: id, canceled: true } });
     this.#answer();

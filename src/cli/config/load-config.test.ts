@@ -740,3 +740,13 @@ test("config check prints ok, or what is wrong", async () => {
     /snapshot-count \(flag\) changes nothing: the log is part of the data directory, and its size decides when it is cut/,
   );
 });
+
+test("with --if-wiped replace, an existing member can ask the peers in --initial-cluster for a replacement", () => {
+  const args = [
+    "--name=a",
+    "--listen-peer-urls=http://127.0.0.1:1",
+    "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2",
+  ];
+  assert.equal(nodeConfig(load(args).config, true).engine.join, undefined);
+  assert.deepEqual(nodeConfig(load([...args, "--if-wiped=replace"]).config, true).engine.join, ["127.0.0.1:2"]);
+});

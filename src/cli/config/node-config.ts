@@ -55,9 +55,12 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
   const list = isFounded || wantsData ? listed?.replace(/(^|,)\s*=[^,]*/g, "").replace(/^,/, "") : listed;
   const members = isFounded ? membersOf(list) : bootstrapOf(list, name);
   const { peer, ownCertificate: ownOfPeer } = peerOf(settings, members);
-  // A member that exists looks there for others that have moved.
+  const replaces = settings.text("if-wiped") === "replace";
+  // An existing member looks there for peers that have moved, and asks them for a replacement if it is corrupt.
   const join =
-    isFounded && peer === undefined ? undefined : joinOf(settings, wantsData && !isFounded ? members : undefined, name);
+    isFounded && peer === undefined
+      ? undefined
+      : joinOf(settings, (isFounded ? replaces : wantsData) ? members : undefined, name);
   if (!isFounded && peer === undefined && members !== undefined && Object.keys(members).length > 1)
     throw usageError("initial-cluster names other members: listen-peer-urls is needed");
   const requestBytesMax = settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }) ?? 0;
@@ -71,7 +74,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
       bootstrap: peer === undefined || isFounded || wantsData || join !== undefined ? undefined : members,
       join,
       role: settings.flag("learner") ? "learner" : undefined,
-      ifWiped: settings.text("if-wiped") === "replace" ? "replace" : undefined,
+      ifWiped: replaces ? "replace" : undefined,
       heartbeatMs: settings.number("heartbeat-interval"),
       electionTimeoutMs: settings.number("election-timeout"),
       history: historyOf(settings),

@@ -47,6 +47,9 @@ import { BoundWarning } from "../../host/bound-warning.ts";
 import { NodeWatches } from "./watches.ts";
 import { AccountFollowers } from "./account-followers.ts";
 
+/** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
+const CATCH_UP_MS_MAX = 30_000;
+
 const MAINTAIN_RECORDS = 1_000;
 /**
  * The intervals of all watches may have this many bytes for each watch that is allowed, and at
@@ -140,6 +143,15 @@ export class KvState implements ReplicatedState {
     const addLeaseQuery = (call: Call<"lease"> | Call<"leases">, now: number): void => {
       if (!isRefused(call)) this.#host.read(call, now, () => this.#leases.add(call, now));
     };
+    // A diverged member cannot catch up, and operators need its hash.
+    const whenCaughtUp = ({ call, timeoutMs }: Call<"hash"> | Call<"backup">, now: number, serve: () => void): void => {
+      if (this.#caughtUp || this.#refusal !== undefined) return serve();
+      this.#host.read(
+        { call, timeoutMs: Math.min(timeoutMs, CATCH_UP_MS_MAX), consistency: "linearizable", minRevision: 0 },
+        now,
+        serve,
+      );
+    };
     return {
       read: addRead,
       range: addRead,
@@ -154,9 +166,9 @@ export class KvState implements ReplicatedState {
       },
       authors: ({ call, revisions }) =>
         this.#host.post({ kind: "authors", call, authors: revisions.map((revision) => this.kv.authorOf(revision)) }),
-      hash: (call, now) => this.#maintenance.onHash(call, now),
+      hash: (call, now) => whenCaughtUp(call, now, () => this.#maintenance.onHash(call, now)),
       backup: (call, now) => {
-        if (!isRefused(call)) this.#maintenance.onBackup(call, now);
+        if (!isRefused(call)) whenCaughtUp(call, now, () => this.#maintenance.onBackup(call, now));
       },
       keep: (call) => {
         if (this.#refusal === undefined) this.#keeper.keep(call);
@@ -378,7 +390,7 @@ export class KvState implements ReplicatedState {
       const message = `the keys of this node's watches would have more than ${bytesMax} bytes`;
       return this.#refuseWatch(call.call, message, { limit: "watchedBytes", max: bytesMax });
     }
-    if (this.#caughtUp || call.fromRevision !== undefined) return this.#watching.add(call, now);
+    if (this.#caughtUp) return this.#watching.add(call, now);
     this.#earlyWatches.push(call);
     this.#earlyBytes += bytes;
   }

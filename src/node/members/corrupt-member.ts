@@ -26,7 +26,7 @@ export function isReplaceable(error: unknown, { replacesLostDisk, peer }: NodeOp
 
 /**
  * Returns the identity of the replacement, which is not saved yet. `stored` is the old identity, if
- * that is intact. Throws `corruption` if there is no cluster to ask.
+ * that is intact. Throws `corruption` if its name or its cluster is unknown.
  */
 export function replacementIdentity(
   { stored, corruption }: { readonly stored: Uint8Array | undefined; readonly corruption: Corruption },
@@ -37,7 +37,9 @@ export function replacementIdentity(
   const state = stateKind(options);
   if (old !== undefined) checkIdentity(old, { name: options.name || undefined, bootstrap: undefined, state });
   if (old?.restored !== undefined && old.phase !== "active") throw corruption;
-  const name = old?.name ?? (options.name || options.defaultName);
+  // Under any other name, the replacement would join beside the old member instead of taking its vote.
+  const name = old?.name ?? options.name;
+  if (name === "") throw corruption;
   const known = old?.founding?.configuration.members.map((member) => [member.name, member.peerAddress] as const);
   const bootstrap = options.bootstrap ?? old?.bootstrap ?? Object.fromEntries(known ?? []);
   if (options.join.length === 0 && Object.keys(bootstrap).every((other) => other === name)) throw corruption;
@@ -55,7 +57,7 @@ export function withRepairAdvice(error: unknown, { unsafeNoFsync, peer, replaces
     peer === undefined
       ? "Restore a backup into an empty directory"
       : replacesLostDisk
-        ? "To recover from other members, name them with `join`. If there are none, restore a backup into an empty directory"
+        ? "To recover from other members, give this member's `name`, and their addresses with `join`. If there are none, restore a backup into an empty directory"
         : 'To recover from the other members, start with ifWiped: "replace". If they have no quorum, restore a backup on all members';
   const { details, mayHaveApplied } = error;
   return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}`, details, { mayHaveApplied, cause: error });

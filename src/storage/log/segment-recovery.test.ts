@@ -249,6 +249,30 @@ describe("damaged files", () => {
     }
   });
 
+  test("the shutdown record still covers the last group after a start has moved it to a new segment", async () => {
+    const fileSystem = newSim();
+    const options = { background: false, segmentBytes: 4 << 20 };
+    const { storage } = await openSim(fileSystem, options);
+    await storage.found(meta());
+    for (const [at, bytes] of [1 << 20, 100].entries())
+      await storage.append({ vote: undefined, entries: [entry(at + 1, 1, bytes)] });
+    await storage.close();
+    await openSim(fileSystem, options);
+    const path = segmentsOf(fileSystem).at(-1)!;
+    const { offset } = groupsOf(fileSystem, path).at(-1)!;
+    fileSystem.truncate(path, offset);
+    await assertCorrupt(fileSystem, { path, offset });
+  });
+
+  test("a store is not removed when the log that references it is missing", async () => {
+    const { fileSystem, path } = await written(PAYLOADS);
+    const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
+    await nameImage(storage, { index: 3 });
+    for (const segment of [path, ...segmentsOf(fileSystem)]) fileSystem.remove(segment);
+    await openSim(fileSystem);
+    assert.ok(fileSystem.paths().some((each) => each.endsWith(".records")));
+  });
+
   test("a flipped bit in an earlier group is CORRUPT at that group", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
     const group = groups[2]!;

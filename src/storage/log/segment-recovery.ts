@@ -52,7 +52,7 @@ import {
   segmentPath,
   type Segment,
 } from "./segment.ts";
-import { loadShutdownRecord } from "./shutdown-record.ts";
+import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
 import { corrupt, isNoSpace, newerFeatureLevel, type DiscardedTail } from "../storage-failure.ts";
 
 /**
@@ -200,10 +200,16 @@ export function recoverLog(
   spareBytes = left.spareBytes;
   index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
   if (copied.offset > old.headBytes) {
-    old.usedBytes = copied.offset;
-    cutTail(fileSystem, old);
     // The new head has the number of the last group, so the copy of that group has the next one.
     groupNumber++;
+    old.usedBytes = copied.offset;
+    cutTail(fileSystem, old);
+    // Otherwise the head alone would satisfy the record, and the copy could be truncated unnoticed.
+    try {
+      saveShutdownRecord(fileSystem, directory, groupNumber);
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
   } else {
     segments.pop();
     // If there is no spare, the old segment becomes the spare. So a log on a full disk keeps its

@@ -258,7 +258,9 @@ export class DiskServer {
     this.#log = log;
     this.#spareBytes = spareBytes;
     const named = log?.state.base.store ?? null;
-    this.#stores.removeOthers(named);
+    // If the log or its store is missing, another store may be the only copy of the data.
+    if (log !== undefined && (named === null || this.#fileSystem.exists(`${this.#directory}/${named}`)))
+      this.#stores.removeOthers(named);
     if (log === undefined) return { identity, log: undefined };
     const { state } = log;
     return {
