@@ -1,7 +1,7 @@
 /** The errors of calls that are denied, and of changes of users and roles that are refused. */
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
-import { refusalOfDenial, type Denial } from "../../core/kv/accounts/judge.ts";
+import { refusalOfDenial, type Denial, type Need } from "../../core/kv/accounts/judge.ts";
 import { ACCOUNTS_BYTES_MAX, LIMITED_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../../core/kv/limits.ts";
 import type { RefusalCode } from "../../core/kv/refusals.ts";
 import { EngineError } from "../../errors.ts";
@@ -21,6 +21,8 @@ const ACCOUNTS_FULL = `there can be ${USERS_MAX} users with ${USER_ROLES_MAX} ro
 ${ROLE_GRANTS_MAX} permissions each, in ${ACCOUNTS_BYTES_MAX} bytes together`;
 /** An error shows so many bytes of a key. */
 const TARGET_BYTES_MAX = 256;
+/** An error lists at most this many keys. */
+const TARGETS_MAX = 8;
 
 export type AccountRefusal =
   | keyof typeof AUTH_REASONS
@@ -63,6 +65,29 @@ export function accountError(code: AccountRefusal, name?: string): EngineError {
 export function denialError(denial: Denial): EngineError {
   const target = "need" in denial && "where" in denial.need ? describeKeys(denial.need.where) : undefined;
   return accountError(refusalOfDenial(denial) as AccountRefusal, target);
+}
+
+/**
+ * Adds the keys to a denial that lacks them: the log records only the denied access, and etcd
+ * reports nothing. If the call needs that access to several keys, the message lists them all.
+ */
+export function namingDenied(error: EngineError, needs: () => readonly Need[]): EngineError {
+  if (!EngineError.is(error, "PERMISSION_DENIED") || error.details.target !== undefined) return error;
+  const { access } = error.details;
+  const all = needs();
+  const targets = [
+    ...new Set(all.flatMap((need) => (need.kind === access && "where" in need ? [describeKeys(need.where)] : []))),
+  ];
+  if (targets.length === 0) return error;
+  const hasLease = access === "write" && all.some(({ kind }) => kind === "lease");
+  if (targets.length === 1 && !hasLease) return denied(access, targets[0]);
+  const more = targets.length - TARGETS_MAX;
+  const choices = [
+    ...targets.slice(0, TARGETS_MAX),
+    ...(more > 0 ? [`${more} more`] : []),
+    ...(hasLease ? ["another key of its lease"] : []),
+  ];
+  return new EngineError("PERMISSION_DENIED", `no role of the user allows to ${access} ${choices.join(", or ")}`, { access });
 }
 
 /** Adds the name of the user or the role to an error. Members refuse without naming it. */

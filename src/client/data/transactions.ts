@@ -6,7 +6,9 @@ import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/co
 import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
+import { needsOfTxn } from "../../core/kv/commands/command-needs.ts";
 import { failure } from "../caller-stack.ts";
+import { namingDenied } from "../calls/account-errors.ts";
 import { checkOptions } from "../checks.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
 import { answerTooLong, packingError } from "../calls/refusal-errors.ts";
@@ -74,7 +76,7 @@ export class LocalTransactions {
       return waiter.promise;
     }
     return this.#context.command(
-      { signal, timeoutMs },
+      { signal, timeoutMs, explain: (error) => namingDenied(error, () => needsOfTxn(txn)) },
       (batch) => batch.txn(packed),
       (result) => resultOf(txn, result, settings.answerBytesMax),
     );
@@ -96,7 +98,7 @@ class TxnWaiter implements WriteWaiter {
   }
 
   reject(error: EngineError): void {
-    this.#resolve(failure(error));
+    this.#resolve(failure(namingDenied(error, () => needsOfTxn(this.#txn))));
   }
 
   take(reader: ResultReader): void {

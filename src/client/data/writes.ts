@@ -4,7 +4,9 @@ import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { invalidArgument, type EngineError } from "../../errors.ts";
+import { needsOfWrite } from "../../core/kv/commands/command-needs.ts";
 import { failure } from "../caller-stack.ts";
+import { namingDenied } from "../calls/account-errors.ts";
 import { checkFlag, checkNumber, checkOptions, isKey } from "../checks.ts";
 import { leaseIdOf, namingKey, toBytes, toInterval, toKey, toValue } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
@@ -39,7 +41,7 @@ export class LocalWrites {
       const keyBytes = toKey(key);
       const valueBytes = toValue(value!);
       calls.writes(settings.timeoutMs).put(keyBytes, valueBytes);
-      const waiter = new PutWaiter();
+      const waiter = new PutWaiter(key);
       calls.wrote(waiter);
       return waiter.promise;
     } catch (error) {
@@ -69,7 +71,7 @@ export class LocalWrites {
       const valueBytes = ignoreValue === true ? NOTHING : toValue(value!);
       const { answerBytesMax } = this.#context.settings;
       return this.#context.command(
-        { signal, timeoutMs, explain: (error) => namingKey(error, key) },
+        { signal, timeoutMs, explain: (error) => explained(error, key, lease) },
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
         (result) => {
           if (result.cut)
@@ -98,7 +100,9 @@ export class LocalWrites {
         if (key !== undefined) batch.deleteKey(key, { prevKv });
         else batch.deleteRange(interval!, { prevKv });
       };
-      return this.#context.command({ signal, timeoutMs }, add, (result) => {
+      const explain = (error: EngineError): EngineError =>
+        namingDenied(error, () => needsOfWrite(interval ?? Buffer.from(target as Key), true));
+      return this.#context.command({ signal, timeoutMs, explain }, add, (result) => {
         const { deleted, revision } = result;
         if (result.cut)
           throw answerTooLong(
@@ -127,7 +131,7 @@ export class LocalWrites {
         return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, send);
       }
       return this.#context.command(
-        { signal, timeoutMs, explain: (error) => namingKey(error, key) },
+        { signal, timeoutMs, explain: (error) => explained(error, key, lease) },
         (batch) => batch.increment(keyBytes, by, { ttlMs, lease }),
         (result) => result.counter,
       );
@@ -152,11 +156,17 @@ export class LocalWrites {
       const expectedBytes = expected === undefined ? undefined : toBytes(expected, "expected");
       const valueBytes = toValue(value);
       const add = (batch: CommandBatch): void => batch.compareAndSwap(keyBytes, expectedBytes, valueBytes, { ttlMs, lease });
-      return this.#context.command({ signal, timeoutMs }, add, (result) => result.succeeded);
+      const explain = (error: EngineError): EngineError => explained(error, key, lease);
+      return this.#context.command({ signal, timeoutMs, explain }, add, (result) => result.succeeded);
     } catch (error) {
       return Promise.reject(error as Error);
     }
   }
+}
+
+/** Names the key in the error of a write to one key. */
+function explained(error: EngineError, key: Key, lease?: string): EngineError {
+  return namingDenied(namingKey(error, key), () => needsOfWrite(Buffer.from(key), true, lease));
 }
 
 /**
@@ -166,9 +176,14 @@ export class LocalWrites {
 class PutWaiter implements WriteWaiter {
   readonly promise: Promise<PutResult> = new Promise<PutResult>(capture);
   readonly #resolve: (result: PutResult | PromiseLike<never>) => void = capturedResolve;
+  readonly #key: Key;
+
+  constructor(key: Key) {
+    this.#key = key;
+  }
 
   reject(error: EngineError): void {
-    this.#resolve(failure(error));
+    this.#resolve(failure(explained(error, this.#key)));
   }
 
   take(reader: ResultReader): void {

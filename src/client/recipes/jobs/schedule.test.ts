@@ -100,7 +100,7 @@ test("a tick whose claim is under way when its job closes runs on the next repli
   await sim.wait(jobs[0]!.close());
   await sim.advance(1_000);
   assert.deepEqual(told, ["03-01T03:00:00 n2"]);
-  assert.equal((await sim.wait(sim.engines[0].get("job.last-tick")))?.version, 5, "it was claimed and given back");
+  assert.equal((await sim.wait(sim.engines[0].get("job/last-tick")))?.version, 5, "it was claimed and given back");
 });
 
 test("a claim whose answer comes too late still runs once", async (context) => {
@@ -108,7 +108,7 @@ test("a claim whose answer comes too late still runs once", async (context) => {
   await sim.advance(1_500);
   for (const from of ["n2", "n3"]) sim.network.setLinkFaults(from, "n1", { ...HEALTHY_LINK, cut: true });
   await sim.advance(8_000);
-  assert.equal((await sim.wait(sim.engines[1].get("job.last-tick")))?.version, 2);
+  assert.equal((await sim.wait(sim.engines[1].get("job/last-tick")))?.version, 2);
   sim.network.heal();
   await sim.advance(8_000);
   assert.deepEqual(told, ["03-01T03:00:00 n1"]);
@@ -119,10 +119,13 @@ test("errors of the function, a clock far behind the last tick, and a foreign re
   await sim.advance(5_000);
   sim.setWallClocks("2025-02-01T00:00Z");
   await sim.advance(5_000);
-  await sim.wait(sim.engines[0].put("job.last-tick", "null"));
+  await sim.wait(sim.engines[0].put("job/last-tick", "null"));
   sim.setWallClocks("2025-03-02T03:00Z");
   await sim.advance(1_500);
   assert.match(told.join("\n"), /^.* n1\n.*its own\n.*a clock is or was wrong\n.*not the record of a schedule/);
+  await sim.wait(sim.engines[0].delete("job/last-tick"));
+  await sim.advance(120_000);
+  assert.match(told.at(-1)!, /its own/, "the advice to delete the key lets the job run again");
 });
 
 test("a changed expression or time zone starts at its deployment, and an unchanged one catches up", async (context) => {
@@ -176,7 +179,7 @@ test("catching up after a year takes two writes, and reports the rest of the mis
   assert.equal(skipped.length, 3_001);
   const span = { scheduledAt: new Date("2025-03-01T08:20:10Z"), through: new Date("2026-02-28T23:59:50Z"), reason: "missed" };
   assert.deepEqual(skipped.at(-1), span);
-  assert.equal((await sim.wait(sim.engines[0].get("job.last-tick")))?.version, 3);
+  assert.equal((await sim.wait(sim.engines[0].get("job/last-tick")))?.version, 3);
 });
 
 test("runs that hang past heldMsMax remove no replica from the schedule", async (context) => {

@@ -49,8 +49,8 @@ export class TickRecord {
     this.#turn = turn;
     this.#host = host;
     this.#origin = origin;
-    // The key is not below NAME/, where etcd's own clients would take it for a holder.
-    this.#key = `${turn.holder.request.name}.last-tick`;
+    // Below NAME/, so that the permission for the lock covers it. It has no lease, so it is no candidate.
+    this.#key = `${turn.holder.request.name}/last-tick`;
     // A backup may be older than the record.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
