@@ -113,7 +113,7 @@ const parts = {
     codec: "schema",
     remote: "answer-room.ts schema",
     "etcd-errors.ts": "codec",
-    logins: "etcd-errors.ts",
+    logins: "etcd-errors.ts refused-logins.ts",
     "kv-responses.ts": "codec",
     "handlers.ts": "schema codec etcd-errors.ts",
     "range-pages.ts": "kv-responses.ts",

@@ -4,6 +4,9 @@
  */
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 
+/** The longest token, including a "Bearer " prefix. With the other headers it fits in the 16 KiB of a request head. */
+export const TOKEN_LENGTH_MAX = 15_360;
+
 /** Tells whether a call lacked a good token. The server has done nothing, and a login may help. */
 export function isTokenRefused(error: unknown): error is RpcError {
   if (!RpcError.is(error)) return false;

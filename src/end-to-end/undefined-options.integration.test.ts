@@ -251,7 +251,10 @@ test("a server ignores undefined options", async () => {
 
 test("logins ignore undefined options", async () => {
   const keys: Undefined<SignedTokenOptions> = { privateKey: undefined, publicKey: undefined };
-  const claims: Undefined<OidcOptions> = { userClaim: undefined, rolesClaim: undefined, allowRoot: undefined, ca: undefined };
+  const claims: Undefined<OidcOptions> = {
+    ...{ userClaim: undefined, rolesClaim: undefined, allowRoot: undefined, ca: undefined, issuerAliases: undefined },
+    ...{ jwksUrl: undefined, jwksFile: undefined, bearerTokenFile: undefined, allowHttp: undefined },
+  };
   const auth: AuthOptions = {
     signedTokens: { ...keys, algorithm: "HS256", privateKey: new Uint8Array(32) },
     oidc: { ...claims, issuer: "https://issuer.test", audience: "store" },

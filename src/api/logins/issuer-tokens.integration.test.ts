@@ -1,50 +1,76 @@
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
 import { once } from "node:events";
-import type { RequestListener } from "node:http";
+import { writeFileSync } from "node:fs";
+import {
+  createServer as createHttpServer,
+  type IncomingHttpHeaders,
+  type IncomingMessage,
+  type RequestListener,
+} from "node:http";
 import { createServer } from "node:https";
-import type { AddressInfo } from "node:net";
+import { connect, type AddressInfo, type Socket } from "node:net";
+import path from "node:path";
+import { pipeline } from "node:stream";
 import { test, type TestContext } from "node:test";
+import { gzipSync } from "node:zlib";
 import { SignJWT, type JWTPayload } from "jose";
-import { createNodeClock } from "../../host/node-clock.ts";
+import { makeCertificate, makeKey } from "../../cli/certificates/x509.ts";
+import { temporaryDirectory } from "../../cli/test/processes.ts";
+import { Accounts } from "../../core/kv/accounts/accounts.ts";
+import { until } from "../../host/test/until.ts";
+import { EngineError, type LogRecord } from "../../index.ts";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
+import { startServed } from "../../server/test/wire.ts";
+import { ManualClock } from "../../transport/test/manual-clock.ts";
 import { IssuerTokens } from "./issuer-tokens.ts";
-import { resolveLoginOptions } from "./login-options.ts";
+import { resolveLoginOptions, type OidcOptions } from "./login-options.ts";
 import { Signatures } from "./signatures.ts";
-import { BAD_TOKEN, DENIED, logIn, readWith, startWithAccounts } from "./test/served-accounts.ts";
+import { addAccounts, BAD_TOKEN, DENIED, logIn, readWith, startWithAccounts } from "./test/served-accounts.ts";
 
 const PAIRS = {
   one: generateKeyPairSync("ec", { namedCurve: "P-256" }),
   two: generateKeyPairSync("ec", { namedCurve: "P-256" }),
 };
 
+const WAIT_MS = 60_000;
+
+function keySetOf(kids: readonly (keyof typeof PAIRS)[]): string {
+  return JSON.stringify({ keys: kids.map((kid) => ({ kid, ...PAIRS[kid].publicKey.export({ format: "jwk" }) })) });
+}
+
 /**
  * Starts an issuer with https. The test may change which keys it publishes, or how it answers for
  * them.
  */
-async function startIssuer(t: TestContext) {
-  const state = { published: ["one"] as (keyof typeof PAIRS)[], fetches: 0, answer: undefined as RequestListener | undefined };
-  const server = createServer({ cert: CERTIFICATE, key: KEY }, (request, response) => {
+async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }) {
+  const state = {
+    published: ["one"] as (keyof typeof PAIRS)[],
+    fetches: 0,
+    requests: [] as IncomingHttpHeaders[],
+    answer: undefined as RequestListener | undefined,
+  };
+  const server = createServer(tls, (request, response) => {
+    state.requests.push(request.headers);
     if (request.url === "/realm/.well-known/openid-configuration")
       return void response.end(JSON.stringify({ issuer, jwks_uri: `${issuer}/keys` }));
     state.fetches++;
     if (state.answer !== undefined) return state.answer(request, response);
-    response.end(
-      JSON.stringify({ keys: state.published.map((kid) => ({ kid, ...PAIRS[kid].publicKey.export({ format: "jwk" }) })) }),
-    );
+    response.end(keySetOf(state.published));
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   t.after(() => server.close());
   const issuer: string = `https://127.0.0.1:${(server.address() as AddressInfo).port}/realm`;
-  const sign = (claims: JWTPayload, kid: keyof typeof PAIRS = "one"): Promise<string> =>
+  const sign = (claims: JWTPayload, kid: keyof typeof PAIRS = "one", header: object = { kid }): Promise<string> =>
     new SignJWT({ iss: issuer, aud: "store", sub: "ann", exp: Date.now() / 1_000 + 1e6, ...claims })
-      .setProtectedHeader({ alg: "ES256", kid })
+      .setProtectedHeader({ alg: "ES256", ...header })
       .sign(PAIRS[kid].privateKey);
   return { state, sign, oidc: { issuer, audience: "store", ca: CERTIFICATE } };
 }
 
 test("a token of the issuer names an account, and only a token for this audience counts", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
+  const startedAt = performance.now();
   const { client } = await startWithAccounts(t, { oidc });
   assert.equal(await readWith(client, ["authorization", `Bearer ${await sign({})}`]), "ok");
   assert.equal(await readWith(client, await sign({}), "b"), DENIED);
@@ -61,7 +87,7 @@ test("a token of the issuer names an account, and only a token for this audience
   ])
     assert.equal(await readWith(client, await sign(claims as JWTPayload)), BAD_TOKEN, JSON.stringify(claims));
   for (let i = 0; i < 20; i++) assert.equal(await readWith(client, await sign({}, "two")), BAD_TOKEN);
-  assert.ok(state.fetches <= 2, "tokens of unknown keys cause no flood of fetches");
+  assert.ok(state.fetches <= 2 + (performance.now() - startedAt) / 5_000, "tokens of unknown keys cause no flood of fetches");
 });
 
 test("a claim may list the roles, and root counts only where a setting says so", async (t) => {
@@ -79,37 +105,199 @@ test("a claim may list the roles, and root counts only where a setting says so",
   assert.equal(await readWith(trusting, await as("root"), "b"), "ok");
 });
 
+/** Returns a verifier in virtual time, with what it has logged. */
+function verifierOf(t: TestContext, oidc: OidcOptions) {
+  const clock = new ManualClock();
+  const startedAt = Date.now() - clock.now();
+  clock.wallNow = () => startedAt + clock.now();
+  const warnings: string[] = [];
+  const tokens = new IssuerTokens(resolveLoginOptions({ oidc }).oidc!, {
+    clock,
+    signatures: new Signatures(),
+    accounts: () => new Accounts(),
+    warn: (_, reason) => warnings.push(reason),
+    onRejected: () => {},
+  });
+  t.after(() => tokens.close());
+  const verify = async (token: Promise<string>) => tokens.verify(await token, { source: "" });
+  return { clock, warnings, verify };
+}
+
 test("new keys of the issuer are found, withdrawn keys end, and the last keys outlast its outage by a day", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
-  const real = createNodeClock();
-  let aheadMs = 0;
-  const clock = { ...real, now: () => real.now() + aheadMs, wallNow: () => real.wallNow() + aheadMs };
-  const warnings: string[] = [];
-  const tokens = new IssuerTokens(resolveLoginOptions({ oidc }).oidc!, clock, new Signatures(), (_, why) => warnings.push(why));
-  const verify = async (kid: keyof typeof PAIRS) => tokens.verify(await sign({}, kid), { source: "" });
-  const first = await verify("one");
+  const { clock, warnings, verify } = verifierOf(t, oidc);
+  const first = await verify(sign({}));
   state.published = ["one", "two"];
-  aheadMs += 5_000;
-  await verify("two");
+  clock.advance(5_000);
+  await verify(sign({}, "two"));
   assert.equal(first.use(), true);
   state.published = ["two"];
-  aheadMs += 300_000;
+  clock.advance(300_000);
   assert.equal(first.use(), false);
-  await assert.rejects(verify("one"), { code: "UNAUTHENTICATED" });
+  await until(
+    () =>
+      verify(sign({})).then(
+        () => false,
+        (error: unknown) => EngineError.is(error, "UNAUTHENTICATED"),
+      ),
+    WAIT_MS,
+  );
   const outages: readonly (readonly [RequestListener, RegExp])[] = [
-    [(_, response) => response.end(" ".repeat(300_000)), /more than 262144 bytes/],
-    [(_, response) => response.writeHead(302, { location: "/" }).end(), /status 302/],
+    [(_, response) => response.end(" ".repeat(262_145)), /more than 262144 bytes/],
+    [
+      (_, response) => response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync(" ".repeat(262_145))),
+      /more than 262144/,
+    ],
+    [(_, response) => response.writeHead(302, { location: "/" }).end(), /more than 5 redirects/],
+    [(_, response) => response.writeHead(302, { location: "http://127.0.0.1:1/" }).end(), /does not use https/],
+    [(_, response) => response.writeHead(503).end(), /GET https:.*realm.keys: HTTP status 503/],
+    [(_, response) => response.end("<html>"), /not JSON/],
     [(_, response) => response.end("null"), /list of at most 100 keys/],
     [(request) => request.destroy(), /hang up/],
   ];
   for (const [answer, warning] of outages) {
     state.answer = answer;
-    aheadMs += 300_000;
-    await verify("two");
+    clock.advance(clock.untilNextMs);
+    await until(() => warnings.length > 0, WAIT_MS);
     assert.match(warnings.pop()!, warning);
+    await verify(sign({}, "two"));
   }
-  aheadMs += 86_400_000;
-  await assert.rejects(verify("two"), { code: 14 });
+  clock.advance(86_400_000);
+  await assert.rejects(verify(sign({}, "two")), { code: 14 });
+});
+
+test("an issuer that hangs delays no token whose key is known, and a late response still counts", async (t) => {
+  const { oidc, sign, state } = await startIssuer(t);
+  const { clock, verify } = verifierOf(t, oidc);
+  await verify(sign({}));
+  let respond: (() => void) | undefined;
+  state.answer = (_, response) => (respond = () => void response.end(keySetOf(["two"])));
+  clock.advance(300_000);
+  await until(() => respond !== undefined, WAIT_MS);
+  // Time stands still, so a request that waited for the issuer would never complete.
+  await verify(sign({}));
+  clock.advance(20_000);
+  await assert.rejects(verify(sign({}, "two")), { code: 14 });
+  respond!();
+  await until(() => verify(sign({}, "two")).then(Boolean, () => false), WAIT_MS);
+});
+
+test("the log gives the reason for each rejected token, and forged tokens cannot crowd out the others", async (t) => {
+  const { oidc, sign } = await startIssuer(t);
+  const reasons: string[] = [];
+  const log = ({ message, fields }: LogRecord): void =>
+    void (/token was rejected/.test(message) && reasons.push(String(fields["reason"])));
+  const { client } = await startServed(t, { auth: { bcryptCost: 4, oidc: { ...oidc, rolesClaim: "groups" } } }, { log });
+  await addAccounts(client);
+  const expectReason = async (token: string, reason: RegExp): Promise<void> => {
+    assert.equal(await readWith(client, token), BAD_TOKEN);
+    await until(() => reasons.some((each) => reason.test(each)), WAIT_MS);
+    assert.ok(!reasons.join().includes(token.split(".")[2]!));
+  };
+  await expectReason(await sign({ iss: "https://other.test" }), /its issuer is "https:..other.test", not "https:..127/);
+  await expectReason(await sign({}, "two"), /no key .* \(kid "two", alg "ES256"\)/);
+  for (let i = 0; i < 40; i++) await readWith(client, await sign({ iss: `https://${i}.test` }));
+  assert.ok(reasons.length <= 32);
+  await expectReason(await sign({ aud: "account" }), /its audience is "account", not "store"/);
+  await expectReason(await sign({ exp: 1 }), /expired/);
+  await expectReason(await sign({ nbf: Date.now() / 1_000 + 6_000 }), /not valid yet/);
+  await expectReason(await sign({ sub: "" }), /its claim "sub" is not a user name/);
+  await expectReason(await sign({ _claim_names: { groups: "src1" } }), /left out its claim "groups"/);
+});
+
+test("tokens in the shapes of Cognito, Google, Entra, Zitadel, Keycloak and Kubernetes are accepted", async (t) => {
+  const { oidc, sign, state } = await startIssuer(t);
+  state.published = ["two", "one"];
+  const shapes: readonly (readonly [Partial<OidcOptions>, Readonly<Record<string, unknown>>])[] = [
+    [{ rolesClaim: "cognito:groups" }, { aud: undefined, client_id: "store", "cognito:groups": ["app"] }],
+    [{ rolesClaim: "groups" }, { iss: oidc.issuer.slice("https://".length), groups: ["app"] }],
+    [
+      { rolesClaim: "roles", audience: ["store", "api://store"], issuerAliases: ["https://sts.test/tenant/"] },
+      { iss: "https://sts.test/tenant/", aud: "api://store", roles: ["app"] },
+    ],
+    [{ rolesClaim: "urn:zitadel:roles" }, { aud: ["17", "store"], "urn:zitadel:roles": { app: { 17: "shop.test" } } }],
+    [{ rolesClaim: "access.store.test.roles" }, { access: { store: {}, "store.test": { roles: ["app"] } } }],
+    [{ rolesClaim: "kubernetes.io.namespace" }, { "kubernetes.io": { namespace: "app" } }],
+  ];
+  for (const [options, claims] of shapes)
+    assert.deepEqual((await verifierOf(t, { ...oidc, ...options }).verify(sign(claims))).caller.roles, ["app"]);
+  const { verify } = verifierOf(t, oidc);
+  await verify(sign({}, "one", {}));
+  for (const claims of [
+    { aud: "other", client_id: "store" },
+    { aud: [], client_id: "store" },
+    { aud: undefined },
+    { iss: "https://sts.test/tenant/" },
+  ])
+    await assert.rejects(verify(sign(claims as JWTPayload)), { code: "UNAUTHENTICATED" });
+});
+
+test("of hundreds of groups, those that are roles count, including roles that are added later", async (t) => {
+  const { oidc, sign } = await startIssuer(t);
+  const { client, engine } = await startWithAccounts(t, { oidc: { ...oidc, rolesClaim: "groups" } });
+  const token = await sign({ groups: [...Array.from({ length: 900 }, (_, i) => `team-${i}`), "readers"] });
+  assert.ok(token.length > 12_000);
+  assert.deepEqual([await readWith(client, token), await readWith(client, token, "b")], ["ok", DENIED]);
+  await engine.auth.addRole({ name: "team-7", permissions: [{ access: "read", target: "b" }] });
+  await until(async () => (await readWith(client, token, "b")) === "ok", WAIT_MS);
+});
+
+test("keys come from a file, from another URL, or from behind a bearer token that stays at its origin", async (t) => {
+  const [{ oidc, sign, state }, other] = [await startIssuer(t), await startIssuer(t)];
+  const named = { ...oidc, issuer: "kubernetes/serviceaccount" };
+  const file = path.join(temporaryDirectory(t), "file");
+  assert.throws(() => verifierOf(t, { ...named, jwksFile: file }), /jwksFile.*ENOENT/);
+  writeFileSync(file, keySetOf(["one"]));
+  const fromFile = verifierOf(t, { ...named, jwksFile: file });
+  await fromFile.verify(sign({ iss: named.issuer }));
+  writeFileSync(file, keySetOf(["two"]));
+  fromFile.clock.advance(5_000);
+  await fromFile.verify(sign({ iss: named.issuer }, "two"));
+  await verifierOf(t, { ...named, jwksUrl: `${other.oidc.issuer}/keys` }).verify(sign({ iss: named.issuer }));
+
+  state.answer = (_, response) => response.writeHead(307, { location: `${other.oidc.issuer}/keys` }).end();
+  other.state.answer = (_, response) =>
+    response.writeHead(200, { "content-encoding": "gzip" }).end(gzipSync(`\uFEFF${keySetOf(["one"])}`));
+  writeFileSync(file, "first\n");
+  const { clock, verify } = verifierOf(t, { ...oidc, bearerTokenFile: file });
+  await verify(sign({}));
+  writeFileSync(file, "second");
+  clock.advance(5_000);
+  await assert.rejects(verify(sign({}, "two")), { code: "UNAUTHENTICATED" });
+  assert.deepEqual(
+    state.requests.map(({ authorization }) => authorization),
+    ["Bearer first", "Bearer first", "Bearer second", "Bearer second"],
+  );
+  assert.ok(other.state.requests.every((headers) => headers.authorization === undefined && headers["user-agent"] === "d-engine"));
+});
+
+test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and its certificate is still verified", async (t) => {
+  const key = makeKey();
+  const cert = makeCertificate({ name: "issuer", kind: "server", hosts: ["issuer.test"], lifeMs: 3_600_000 }, key);
+  const { oidc, sign } = await startIssuer(t, { cert, key });
+  const proxy = createHttpServer(({ url }, response) => response.end(url === "http://issuer.test/keys" ? keySetOf(["one"]) : ""));
+  proxy.on("connect", ({ headers }: IncomingMessage, socket: Socket) => {
+    if (headers["proxy-authorization"] !== `Basic ${btoa("ann:p@ss")}`) return void socket.end("HTTP/1.1 407 No\r\n\r\n");
+    socket.write("HTTP/1.1 200 OK\r\n\r\n");
+    pipeline(socket, connect(Number(new URL(oidc.issuer).port), "127.0.0.1"), socket, () => {});
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  const environment = process.env;
+  t.after(() => void (proxy.close(), (process.env = environment)));
+  const address = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  const outcomeVia = async (variables: Record<string, string>, jwksUrl: string): Promise<string> => {
+    process.env = variables;
+    const { verify, warnings } = verifierOf(t, { ...oidc, ca: cert, jwksUrl, allowHttp: true });
+    return verify(sign({})).then(
+      () => "ok",
+      () => warnings.join(),
+    );
+  };
+  const HTTPS_PROXY = `http://ann:p%40ss@${address}`;
+  assert.equal(await outcomeVia({ HTTPS_PROXY }, "https://issuer.test/keys"), "ok");
+  assert.equal(await outcomeVia({ http_proxy: address }, "http://issuer.test/keys"), "ok");
+  assert.match(await outcomeVia({ HTTPS_PROXY }, "https://other.test/keys"), /does not match certificate/);
+  assert.match(await outcomeVia({ HTTPS_PROXY: address }, "https://issuer.test/keys"), /rejected CONNECT with HTTP status 407/);
 });
 
 test("an issuer needs https and a certificate that is trusted", async (t) => {

@@ -1,20 +1,31 @@
 /** The option `auth` of serve(): how clients show who they are. It is checked here. */
-import { isIPv4 } from "node:net";
+import { accessSync, constants } from "node:fs";
 import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
 import { readPem } from "../../client/certificates/certificate.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/checks.ts";
 import { invalidArgument } from "../../errors.ts";
+import { isLoopback } from "../../host/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
 
 /** An outside issuer of tokens, which speaks OpenID Connect. */
 export interface OidcOptions {
   /**
-   * The URL of the issuer, exactly as its tokens name it. It needs https, unless it is on this
-   * machine.
+   * The issuer, exactly as its tokens name it. Without `jwksUrl` and `jwksFile` it is the base URL
+   * for discovery, and needs https unless it is on this machine.
    */
   readonly issuer: string;
-  /** A token must name this audience. It is usually the id of a client at the issuer. */
-  readonly audience: string;
+  /** Other values of `iss` to accept with the same keys, such as that of Entra's v1 tokens. */
+  readonly issuerAliases?: readonly string[] | undefined;
+  /** A token must name one of these in `aud`, or in `client_id` if it has no `aud`. Usually a client id at the issuer. */
+  readonly audience: string | readonly string[];
+  /** Fetches the key set (JWKS) from this URL, without discovery. */
+  readonly jwksUrl?: string | undefined;
+  /** Reads the key set (JWKS) from this file, again at each refresh. */
+  readonly jwksFile?: string | undefined;
+  /** A file with a bearer token for the discovery document and the key set. It is read again at each refresh. */
+  readonly bearerTokenFile?: string | undefined;
+  /** Permits fetching keys over plain http. Anybody on that network can then forge tokens. Default false. */
+  readonly allowHttp?: boolean | undefined;
   /** The claim that names the user. Default "sub". Dots lead into objects, as in "a.b". */
   readonly userClaim?: string | undefined;
   /**
@@ -63,13 +74,26 @@ export interface LoginOptions {
   readonly endStreamsWithToken: boolean;
 }
 
+/** The values of HTTP_PROXY, HTTPS_PROXY and NO_PROXY. */
+export interface ProxyVariables {
+  readonly http?: string | undefined;
+  readonly https?: string | undefined;
+  readonly bypass?: string | undefined;
+}
+
 export interface IssuerOptions extends OidcOptions {
+  readonly issuerAliases: readonly string[];
+  readonly audience: readonly string[];
+  readonly proxy: ProxyVariables;
   readonly userClaim: string;
   readonly ca: string | undefined;
 }
 
 const KNOWN = new Set(["tokenTtlMs", "signedTokens", "oidc", "bcryptCost", "certificateUser", "endStreamsWithToken"]);
-const KNOWN_OIDC = new Set(["issuer", "audience", "userClaim", "rolesClaim", "allowRoot", "ca"]);
+const KNOWN_OIDC = new Set([
+  ...["issuer", "issuerAliases", "audience", "userClaim", "rolesClaim", "allowRoot"],
+  ...["jwksUrl", "jwksFile", "bearerTokenFile", "allowHttp", "ca"],
+]);
 /** Etcd has the same default. */
 const TOKEN_TTL_MS = 300_000;
 /** The shortest and the longest life of a token, in milliseconds. */
@@ -96,19 +120,63 @@ export function resolveLoginOptions(options: AuthOptions = {}): LoginOptions {
 
 function resolveOidc(options: OidcOptions): IssuerOptions {
   checkOptions(options, KNOWN_OIDC, "auth.oidc");
-  const { issuer, audience, userClaim = "sub", rolesClaim, allowRoot, ca } = options;
-  for (const [name, text] of Object.entries({ issuer, audience, userClaim, ...(rolesClaim === undefined ? {} : { rolesClaim }) }))
-    if (typeof text !== "string" || text === "")
-      throw invalidArgument(`auth.oidc.${name}`, "it must be a text that is not empty");
-  if (!isSafeUrl(issuer)) throw invalidArgument("auth.oidc.issuer", "it must be a URL with https, or with http on this machine");
+  const { issuer, userClaim = "sub", rolesClaim, allowRoot, allowHttp, ca, jwksUrl, jwksFile, bearerTokenFile } = options;
+  const audience = textsOf(options.audience, "audience");
+  const issuerAliases = textsOf(options.issuerAliases ?? [], "issuerAliases");
+  if (audience.length === 0) throw invalidArgument("auth.oidc.audience", "at least one audience is required");
+  checkText(issuer, "issuer");
+  for (const [name, text] of Object.entries({ userClaim, rolesClaim, jwksUrl, jwksFile, bearerTokenFile }))
+    if (text !== undefined) checkText(text, name);
   checkFlag(allowRoot, "auth.oidc.allowRoot");
-  return { issuer, audience, userClaim, rolesClaim, allowRoot, ca: ca === undefined ? undefined : readPem(ca, "auth.oidc.ca") };
+  checkFlag(allowHttp, "auth.oidc.allowHttp");
+  if (jwksFile !== undefined && (jwksUrl ?? bearerTokenFile) !== undefined)
+    throw invalidArgument(
+      "auth.oidc.jwksFile",
+      "nothing is fetched with it: remove auth.oidc.jwksUrl and auth.oidc.bearerTokenFile",
+    );
+  if (jwksFile === undefined && !isSafeUrl(jwksUrl ?? issuer, allowHttp))
+    throw invalidArgument(
+      jwksUrl === undefined ? "auth.oidc.issuer" : "auth.oidc.jwksUrl",
+      "it must be a URL with https, or with http on this machine; on a trusted network, auth.oidc.allowHttp permits http",
+    );
+  for (const [name, file] of Object.entries({ jwksFile, bearerTokenFile })) if (file !== undefined) checkReadable(file, name);
+  return {
+    ...{ issuer, issuerAliases, audience, userClaim, rolesClaim, allowRoot, allowHttp, jwksUrl, jwksFile, bearerTokenFile },
+    ca: ca === undefined ? undefined : readPem(ca, "auth.oidc.ca"),
+    proxy: { http: variableOf("http_proxy"), https: variableOf("https_proxy"), bypass: variableOf("no_proxy") },
+  };
 }
 
-/** Tells whether nobody on the network can change what is read from this URL. */
-export function isSafeUrl(text: string): boolean {
-  if (!URL.canParse(text)) return false;
-  const { protocol, hostname } = new URL(text);
-  const isLoopback = hostname === "localhost" || hostname === "[::1]" || (isIPv4(hostname) && hostname.startsWith("127."));
-  return protocol === "https:" || (protocol === "http:" && isLoopback);
+function checkText(text: unknown, name: string): void {
+  if (typeof text !== "string" || text === "") throw invalidArgument(`auth.oidc.${name}`, "it must be a text that is not empty");
+}
+
+function textsOf(given: string | readonly string[], name: string): readonly string[] {
+  const texts = [given].flat();
+  for (const text of texts) checkText(text, name);
+  return texts;
+}
+
+function checkReadable(file: string, name: string): void {
+  try {
+    accessSync(file, constants.R_OK);
+  } catch (error) {
+    // The message would repeat the value, which may be a token given in place of its path.
+    throw invalidArgument(
+      `auth.oidc.${name}`,
+      `it must be the path of a readable file (${(error as NodeJS.ErrnoException).code})`,
+    );
+  }
+}
+
+/** The variables are read here because server threads have no environment. */
+function variableOf(name: string): string | undefined {
+  // oxlint-disable-next-line node/no-process-env -- the convention of all HTTP clients
+  return [process.env[name], process.env[name.toUpperCase()]].find((value) => value !== undefined && value !== "");
+}
+
+/** Returns whether keys may be fetched from this URL: nobody on the network can change them, or the operator accepts that. */
+export function isSafeUrl(text: string, allowHttp = false): boolean {
+  const url = URL.parse(text);
+  return url?.protocol === "https:" || (url?.protocol === "http:" && (allowHttp || isLoopback(url.hostname)));
 }

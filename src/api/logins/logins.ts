@@ -12,6 +12,7 @@ import { createNodeClock } from "../../host/node-clock.ts";
 import { RareLines } from "../../host/rare-lines.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../etcd-errors.ts";
+import { TOKEN_LENGTH_MAX } from "../refused-logins.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { IssuerTokens } from "./issuer-tokens.ts";
 import type { LoginOptions } from "./login-options.ts";
@@ -40,7 +41,6 @@ type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
 
 const NOBODY: Login = { caller: ANONYMOUS, endsAtMs: Infinity };
 const BEARER = "Bearer ";
-const TOKEN_LENGTH_MAX = 16_384;
 /** This is enough for about 20,000 tokens that are signed with RSA. Others are verified again. */
 const KNOWN_BYTES_MAX = 16 << 20;
 const IGNORED_BYTES_MAX = 1 << 20;
@@ -94,7 +94,16 @@ export class Logins {
       source === undefined
         ? new SimpleTokens(gate, clock, ttlMs)
         : new SignedTokens({ gate, clock, signatures, source, ttlMs, warn });
-    this.#issuer = oidc === undefined ? undefined : new IssuerTokens(oidc, clock, signatures, warn);
+    this.#issuer =
+      oidc === undefined
+        ? undefined
+        : new IssuerTokens(oidc, {
+            clock,
+            signatures,
+            warn,
+            accounts: () => gate.accounts,
+            onRejected: (fields) => log?.("warn", "an OpenID Connect token was rejected", fields),
+          });
   }
 
   /**
@@ -179,8 +188,12 @@ export class Logins {
     const verify = async (signal: AbortSignal): Promise<KnownToken> => {
       // Some decoders of base64 skip blanks, and etcd does not.
       if (!/^[\w.-]+$/.test(text)) throw badToken("it does not have the form of a token");
-      const tokens = (await this.#issuer?.isClaimedBy(text)) === true ? this.#issuer! : this.#own;
-      return tokens.verify(text, { source: call.peer.address, signal });
+      const asker = { source: call.peer.address, signal };
+      if ((await this.#issuer?.isClaimedBy(text)) === true) return this.#issuer!.verify(text, asker);
+      return this.#own.verify(text, asker).catch(async (error: unknown) => {
+        await this.#issuer?.noteForeign(text, asker);
+        throw error;
+      });
     };
     let token: KnownToken;
     try {

@@ -422,15 +422,22 @@ const EFFECTS: Readonly<
   "auth-token-ends-streams": [["--auth-token-ends-streams"], ({ serve: { auth } }) => auth?.endStreamsWithToken, true],
   "bcrypt-cost": [["--bcrypt-cost", "12"], ({ serve: { auth } }) => auth?.bcryptCost, 12],
   ...Object.fromEntries(
-    ["oidc-issuer", "oidc-audience", "oidc-user-claim", "oidc-roles-claim", "oidc-allow-root", "oidc-ca-file"].map((name) => [
+    [
+      ...["oidc-issuer", "oidc-audience", "oidc-user-claim", "oidc-roles-claim", "oidc-allow-root", "oidc-ca-file"],
+      ...["oidc-issuer-aliases", "oidc-jwks-url", "oidc-jwks-file", "oidc-bearer-token-file", "oidc-allow-http"],
+    ].map((name) => [
       name,
       [
         [
-          ...["--oidc-issuer", "https://i", "--oidc-audience", "a", "--oidc-user-claim", "u", "--oidc-roles-claim", "r"],
-          ...["--oidc-allow-root", "--oidc-ca-file", "c"],
+          ...["--oidc-issuer", "https://i", "--oidc-audience", "a,b", "--oidc-user-claim", "u", "--oidc-roles-claim", "r"],
+          ...["--oidc-allow-root", "--oidc-ca-file", "c", "--oidc-issuer-aliases", "j", "--oidc-allow-http"],
+          ...["--oidc-jwks-url", "https://k", "--oidc-jwks-file", "f", "--oidc-bearer-token-file", "t"],
         ],
         ({ serve: { auth } }: NodeConfig) => auth?.oidc,
-        { issuer: "https://i", audience: "a", userClaim: "u", rolesClaim: "r", allowRoot: true, ca: "c" },
+        {
+          ...{ issuer: "https://i", audience: ["a", "b"], userClaim: "u", rolesClaim: "r", allowRoot: true, ca: "c" },
+          ...{ issuerAliases: ["j"], jwksUrl: "https://k", jwksFile: "f", bearerTokenFile: "t", allowHttp: true },
+        },
       ],
     ]),
   ),

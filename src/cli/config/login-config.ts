@@ -62,12 +62,17 @@ function costOf(settings: SettingsReader): number {
 
 function oidcOf(settings: SettingsReader): OidcOptions | undefined {
   const issuer = settings.text("oidc-issuer");
-  const audience = settings.text("oidc-audience");
+  const audience = settings.list("oidc-audience");
   const more = {
     userClaim: settings.text("oidc-user-claim"),
     rolesClaim: settings.text("oidc-roles-claim"),
     allowRoot: settings.flag("oidc-allow-root") || undefined,
     ca: settings.text("oidc-ca-file"),
+    issuerAliases: settings.list("oidc-issuer-aliases"),
+    jwksUrl: settings.text("oidc-jwks-url"),
+    jwksFile: settings.text("oidc-jwks-file"),
+    bearerTokenFile: settings.text("oidc-bearer-token-file"),
+    allowHttp: settings.flag("oidc-allow-http") || undefined,
   };
   if (issuer !== undefined && audience !== undefined) return { issuer, audience, ...more };
   if ([issuer, audience, ...Object.values(more)].every((value) => value === undefined)) return undefined;

@@ -261,7 +261,12 @@ const ACTING: readonly Setting[] = [
   { name: "auth-token-ends-streams", kind: "flag", help: "Ends a watch or another stream when its token expires" },
   { name: "bcrypt-cost", kind: "number", value: "COST", help: "Hashes new passwords at this cost, 4 to 31", otherwise: 10 },
   { name: "oidc-issuer", kind: "text", value: "URL", help: "Also accepts the tokens of this OpenID Connect issuer" },
-  { name: "oidc-audience", kind: "text", value: "NAME", help: "Accepts only the issuer's tokens for this audience" },
+  { name: "oidc-issuer-aliases", kind: "list", value: "NAMES", help: "Also accepts these values of iss, with the same keys" },
+  { name: "oidc-audience", kind: "list", value: "NAMES", help: "Accepts only the issuer's tokens for one of these audiences" },
+  { name: "oidc-jwks-url", kind: "text", value: "URL", help: "Fetches the issuer's keys from this URL, without discovery" },
+  { name: "oidc-jwks-file", kind: "text", value: "FILE", help: "Reads the issuer's keys from this file" },
+  { name: "oidc-bearer-token-file", kind: "text", value: "FILE", help: "Sends the token in this file when it fetches the keys" },
+  { name: "oidc-allow-http", kind: "flag", help: "Permits fetching the keys without TLS, on a trusted network" },
   { name: "oidc-user-claim", kind: "text", value: "CLAIM", help: "Takes the user from this claim. Default: sub" },
   {
     name: "oidc-roles-claim",
