@@ -101,6 +101,7 @@ void test("An invalid request is answered with an error, but never in place of t
   assert.doesNotMatch(second, / 400 /);
   const hosts = "GET /version HTTP/1.1\r\nHost: localhost\r\nHost: evil.example\r\n\r\n";
   assert.match(await talk(address, hosts), /^HTTP\/1\.1 400 [^]*there must be only one Host header/);
+  assert.match(await talk(address, "GET /readyz HTTP/1.0\r\n\r\n"), /^HTTP\/1\.1 200 /, "as HAProxy checks health");
 });
 
 void test("A server that closes still answers the running calls of HTTP/1.1", { timeout: 20_000 }, async (context) => {

@@ -29,17 +29,19 @@ export function refusalOf(
   options: GuardOptions,
 ): { readonly status: number; readonly reason: string } | undefined {
   const host = hostName(call.host);
-  if (host === undefined) return { status: 400, reason: "the Host header must be a host, or a host and a port" };
+  // HTTP/1.0 needs no Host header, and HAProxy's health checks send none. Browsers always do.
+  if (host === undefined && call.host !== "")
+    return { status: 400, reason: "the Host header must be a host, or a host and a port" };
   // Under TLS the browser has compared the name with the certificate. So a page whose own name
   // resolves to this machine gets no connection.
-  if (!call.isSecure && !isOwnHost(host, options))
+  if (!call.isSecure && host !== undefined && !isOwnHost(host, options))
     return {
       status: 421,
       reason: "the Host header must be an address, a private name, an advertised name, or one of allowedHosts (--allowed-hosts)",
     };
   const origin = call.header("origin");
   if (origin !== undefined && !isOwnOrigin(origin, call.host, options)) {
-    return { status: 403, reason: "the Origin header must be this server or one of allowedOrigins" };
+    return { status: 403, reason: "the Origin header must be this server or one of allowedOrigins (--allowed-origins)" };
   }
   const site = call.header("sec-fetch-site");
   const isAllowed = options.allowedOrigins.includes(ANY) || (origin !== undefined && options.allowedOrigins.includes(origin));
