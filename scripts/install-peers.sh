@@ -34,6 +34,7 @@ etcd-tests  go      $server_peers/etcd
 kubernetes  go      $server_peers/kubernetes
 rust        cargo   $server_peers/rust
 chromium    apt-get
+proxies     apt-get
 "
 
 # A recipe runs in its peer's empty directory and calls this with NAME=VALUE pairs.
@@ -59,6 +60,17 @@ copy_module() {
 install_tools() { apt_install h2load=nghttp2-client ip=iproute2 zsh=zsh fish=fish; }
 
 install_chromium() { apt_install chromium=chromium; }
+
+install_proxies() {
+  # Unpacked rather than installed, because the packages start services. Only HAProxy's libraries are installed.
+  local libraries
+  apt-get download nginx haproxy || { as_root apt-get update -q && apt-get download nginx haproxy; }
+  for package in *.deb; do dpkg --extract "$package" .; done
+  libraries=$(dpkg --field haproxy_*.deb Depends | grep -oE '\blib[a-z0-9.+-]+')
+  # shellcheck disable=SC2086 # one word for each package
+  usr/sbin/haproxy -v || as_root env DEBIAN_FRONTEND=noninteractive apt-get install -yq --no-install-recommends $libraries
+  provide "PROXY_NGINX=$PWD/usr/sbin/nginx" "PROXY_HAPROXY=$PWD/usr/sbin/haproxy"
+}
 
 install_etcd-3.4() {
   # Unpacked rather than installed, because the package starts a service on port 2379.

@@ -13,7 +13,7 @@ export const Engine: {
 } = { open: openEngine, restore: restoreEngine, recover: recoverEngine };
 
 export { connect } from "./remote/connect.ts";
-export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions } from "./remote/options.ts";
+export type { ConnectAuthOptions, ConnectOptions, ConnectTlsOptions, RemoteClient } from "./remote/options.ts";
 
 export type {
   Comparison,

@@ -108,6 +108,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "RecoverOptions",
       "RecoverResult",
       "RegisterOptions",
+      "RemoteClient",
       "RestoreOptions",
       "RestoreResult",
       "Revision",

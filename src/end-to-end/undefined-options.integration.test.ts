@@ -328,8 +328,8 @@ test("the other entries ignore undefined options", async () => {
 });
 
 test("every option of connect() may be undefined", async () => {
-  const times = { connectTimeoutMs: undefined, timeoutMs: undefined, silenceMsMax: undefined };
-  const choices = { protocol: undefined, consistency: undefined, thread: undefined };
+  const times = { connectTimeoutMs: undefined, timeoutMs: undefined, silenceMsMax: undefined, waitForServerMs: undefined };
+  const choices = { signal: undefined, protocol: undefined, consistency: undefined, thread: undefined };
   const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
   const tls: Undefined<ConnectTlsOptions> = { ca: undefined, cert: undefined, key: undefined, serverName: undefined };
   const auth: Undefined<ConnectAuthOptions> = {};

@@ -1,14 +1,14 @@
-import type { Client } from "../client/client.ts";
-import type { ConnectOptions } from "./options.ts";
+import type { ConnectOptions, RemoteClient } from "./options.ts";
 
 /**
  * Connects to a cluster of d-engine or of etcd, for a process that is no member of it. A text stands
- * for one endpoint. The client keeps the process running until it is closed.
+ * for one endpoint. The client keeps the process running until close() or unref().
  *
  * Resolves when a member has answered, even if that has no leader. Rejects with INVALID_ARGUMENT,
- * with UNAUTHENTICATED, or with UNAVAILABLE if none has answered within `connectTimeoutMs`.
+ * UNAUTHENTICATED or ABORTED, or with UNAVAILABLE if none has responded within `connectTimeoutMs`
+ * (not counting DNS lookups) or `waitForServerMs`, whichever is longer.
  */
-export async function connect(options: ConnectOptions | string): Promise<Client> {
+export async function connect(options: ConnectOptions | string): Promise<RemoteClient> {
   // An application that only embeds an engine does not load HTTP/2 and gRPC.
   const { connectOverNetwork } = await import("./network-client.ts");
   return await connectOverNetwork(options);

@@ -2,11 +2,13 @@
 import { clientMethod } from "../api/codec/client-methods.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
+import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 import { openEtcdLink } from "./etcd/etcd-link.ts";
 import { EtcdMembers } from "./etcd/etcd-status.ts";
 import { Channel, readClientTls } from "./grpc/channel.ts";
 import type { Credentials } from "./grpc/credentials.ts";
+import type { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
 import { openOwnLink, type CallStream, type CallStreamListener } from "./own-link.ts";
 import { noEndpoint, type Dial, type DialOptions, type MemberLink } from "./routing/link.ts";
@@ -14,7 +16,7 @@ import { noEndpoint, type Dial, type DialOptions, type MemberLink } from "./rout
 const CALLS = clientMethod("d_engine.remote.Remote", "Calls");
 
 /** Throws INVALID_ARGUMENT if the certificates cannot be read. */
-export function createDial(settings: ConnectSettings, credentials: Credentials, clock: Clock): Dial {
+export function createDial(settings: ConnectSettings, credentials: Credentials, clock: Clock, resolver: HostResolver): Dial {
   if ((settings.tls.ca ?? settings.tls.cert) !== undefined) readClientTls(settings.tls);
   const members = new EtcdMembers();
   let protocol: MemberLink["protocol"] | undefined = settings.protocol === "etcd" ? "etcd" : undefined;
@@ -28,7 +30,11 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
     return openEtcdLink({ channel, clock, members }, options);
   };
   return async (address, options) => {
-    const channel = new Channel(address, settings, credentials);
+    const ipAddresses = await resolver.resolve(parseEndpoint(address, false).host).catch((error: unknown) => {
+      throw noEndpoint(messageOf(error), error);
+    });
+    if (options.signal.aborted) throw noEndpoint("the attempt was given up");
+    const channel = new Channel(address, ipAddresses, settings, credentials);
     options.signal.addEventListener("abort", () => channel.close());
     try {
       const link = await open(channel, options);

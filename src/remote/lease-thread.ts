@@ -10,7 +10,7 @@ import type { RenewalThread, RenewalThreadEvents } from "./renewals.ts";
 
 /** Throws INVALID_ARGUMENT if the thread's file is missing. */
 export function startLeaseThread(
-  { log, auth, ...settings }: ConnectSettings,
+  { log, auth, signal: _signal, ...settings }: ConnectSettings,
   credentials: Credentials,
   addresses: readonly string[],
   events: RenewalThreadEvents,

@@ -11,6 +11,7 @@ import type { CallId, ToNode } from "../node/context/boundary.ts";
 import { checkThreadVersion } from "../thread-files.ts";
 import { createDial } from "./dial.ts";
 import { Credentials } from "./grpc/credentials.ts";
+import { HostResolver } from "./host-resolver.ts";
 import type { ConnectSettings } from "./options.ts";
 import { Renewals } from "./renewals.ts";
 import { Addresses } from "./routing/addresses.ts";
@@ -19,7 +20,7 @@ import { Router, type RouterListener } from "./routing/router.ts";
 /** The data with which the thread is started. */
 export interface LeaseWorkerStart {
   readonly version: string;
-  readonly settings: Omit<ConnectSettings, "log">;
+  readonly settings: Omit<ConnectSettings, "log" | "signal">;
   /** All that the client knows by now. The given endpoints may be gone. */
   readonly addresses: readonly string[];
 }
@@ -37,7 +38,7 @@ if (port !== null) {
   checkThreadVersion(start.version);
   const tell = (event: LeaseWorkerEvent): void => port.postMessage(event, []);
   const log = (record: LogRecord): void => tell({ kind: "log", record });
-  const settings = { ...start.settings, log };
+  const settings = { ...start.settings, log, signal: undefined };
   const clock = createNodeClock();
   const credentials = new Credentials(settings, clock);
   const addresses = new Addresses(settings.endpoints, settings.auth !== undefined);
@@ -47,7 +48,7 @@ if (port !== null) {
     onUnreachable: () => {},
     onLink: (_link, isRestored) => (isRestored ? renewals.loseAll() : tell({ kind: "connected" })),
   };
-  const dial = createDial(settings, credentials, clock);
+  const dial = createDial(settings, credentials, clock, new HostResolver(clock));
   const router = new Router({ ...settings, clock, random: createNodeRandom(), dial, addresses }, listener);
   const renewals = new Renewals({
     clock,

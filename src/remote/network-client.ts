@@ -1,25 +1,50 @@
 /** Gives a remote client the real clock, real sockets, and a thread for its leases. */
-import type { Client } from "../client/client.ts";
+import type { Clock, Timer } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
+import { parseEndpoint } from "../rpc/grpc/address.ts";
 import { Credentials } from "./grpc/credentials.ts";
 import { createDial } from "./dial.ts";
+import { HostResolver, type Lookup } from "./host-resolver.ts";
 import { startLeaseThread } from "./lease-thread.ts";
-import { resolveConnectOptions, type ConnectOptions } from "./options.ts";
+import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "./options.ts";
 import { openRemoteClient, type RemoteHost } from "./remote-client.ts";
 
-/** Does what connect() promises. */
-export function connectOverNetwork(options: ConnectOptions | string): Promise<Client> {
+/** Does what connect() promises. `lookup` replaces the system resolver. */
+export function connectOverNetwork(options: ConnectOptions | string, lookup?: Lookup): Promise<RemoteClient> {
   const settings = resolveConnectOptions(options);
   const clock = createNodeClock();
-  const credentials = new Credentials(settings, clock);
+  // Sockets and timers never keep the process alive. Only `keeper` does, so unref() has one handle to release.
+  const backgroundClock = withUnrefTimers(clock);
+  let keeper: Timer | undefined;
+  const keepAlive = (isOn: boolean): void => {
+    if (isOn === (keeper !== undefined)) return;
+    keeper?.cancel();
+    keeper = isOn ? clock.setTimer(Number.POSITIVE_INFINITY, () => {}) : undefined;
+  };
+  const credentials = new Credentials(settings, backgroundClock);
+  const resolver = new HostResolver(backgroundClock, lookup);
   const startThread: RemoteHost["startThread"] = (addresses, events) =>
     startLeaseThread(settings, credentials, addresses, events);
   return openRemoteClient(settings, {
-    clock,
+    clock: backgroundClock,
+    recipeClock: clock,
     random: createNodeRandom(),
-    dial: createDial(settings, credentials, clock),
+    dial: createDial(settings, credentials, backgroundClock, resolver),
+    resolved: Promise.all(settings.endpoints.map((endpoint) => resolver.prefetch(parseEndpoint(endpoint, false).host))),
     startThread: settings.thread === "worker" ? startThread : undefined,
+    keepAlive,
     close: () => credentials.close(),
   });
+}
+
+function withUnrefTimers(clock: Clock): Clock {
+  return {
+    ...clock,
+    setTimer: (delayMs, run) => {
+      const timer = clock.setTimer(delayMs, run);
+      timer.unref?.();
+      return timer;
+    },
+  };
 }

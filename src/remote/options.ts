@@ -1,10 +1,26 @@
-/** The options of connect(), their checks and their defaults. */
-import { checkChoice, checkNumber, checkOptions, checkTimeout, describeValue } from "../client/checks.ts";
+/** The options of connect(), their checks and their defaults, and its result. */
+import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
+import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/checks.ts";
+import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import type { LogRecord } from "../client/options/engine-options.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
+
+/** The client that connect() returns. */
+export interface RemoteClient extends Client {
+  /** Undoes unref(). */
+  ref(): this;
+  /**
+   * Lets the process exit while the client is idle. Calls in flight still keep it alive. Watches
+   * and leases keep working while something else does, and leases expire after the exit.
+   *
+   * @example
+   * const client = (await connect("store:2379")).unref(); // reused by each invocation of a serverless function
+   */
+  unref(): this;
+}
 
 /** The option `tls` of connect(). Files are read again for each new connection. */
 export interface ConnectTlsOptions {
@@ -27,7 +43,7 @@ export type ConnectAuthOptions =
 
 export interface ConnectOptions {
   /**
-   * 1 to 64 addresses: "host:port", "http://host:port", "https://host:port" or "unix:PATH". One
+   * 1 to 64 addresses: "host:port", "http://host[:port]", "https://host[:port]" or "unix:PATH". One
    * that answers is enough, because it tells the others. These always stay in use.
    */
   readonly endpoints: readonly string[];
@@ -40,6 +56,10 @@ export interface ConnectOptions {
   readonly consistency?: Consistency | undefined;
   /** How long an endpoint may take to answer, and how long a hung one may hold up a call. Default: 2,000. */
   readonly connectTimeoutMs?: number | undefined;
+  /** How long connect() keeps retrying while no server is up, or Infinity. Default: 0, which means `connectTimeoutMs`. */
+  readonly waitForServerMs?: number | undefined;
+  /** Aborts connect(), which then rejects with ABORTED. It has no effect on a client that has connected. */
+  readonly signal?: AbortSignal | undefined;
   /** How long a call may take if it does not say. The default is 5,000. */
   readonly timeoutMs?: number | undefined;
   /** An idle connection is replaced if nothing arrives for this long, despite pings. Default: 5,000. */
@@ -59,6 +79,8 @@ export interface ConnectSettings {
   readonly protocol: "auto" | "etcd";
   readonly consistency: Consistency;
   readonly connectTimeoutMs: number;
+  readonly waitForServerMs: number;
+  readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
   readonly silenceMsMax: number;
   readonly thread: "worker" | "inline";
@@ -66,8 +88,18 @@ export interface ConnectSettings {
   readonly log: (record: LogRecord) => void;
 }
 
-const TIMES = ["connectTimeoutMs", "timeoutMs", "silenceMsMax"];
-const KNOWN: ReadonlySet<string> = new Set(["endpoints", "tls", "auth", "protocol", "consistency", ...TIMES, "thread", "log"]);
+const TIMES = ["connectTimeoutMs", "waitForServerMs", "timeoutMs", "silenceMsMax"];
+const KNOWN: ReadonlySet<string> = new Set([
+  "endpoints",
+  "tls",
+  "auth",
+  "protocol",
+  "consistency",
+  ...TIMES,
+  "thread",
+  "log",
+  "signal",
+]);
 const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName"]);
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
 const ENDPOINTS_MAX = 64;
@@ -79,7 +111,7 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
   checkOptions(options, KNOWN, "options");
   const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
-  const { connectTimeoutMs = 2_000, timeoutMs = 5_000, silenceMsMax = 5_000 } = options;
+  const { connectTimeoutMs = 2_000, timeoutMs = 5_000, silenceMsMax = 5_000, waitForServerMs = 0, signal } = options;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX)
     throw invalidArgument("endpoints", `it must be a list of 1 to ${ENDPOINTS_MAX} addresses, not ${describeValue(endpoints)}`);
   checkChoice(protocol, "protocol", ["auto", "etcd"]);
@@ -87,6 +119,8 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   checkChoice(thread, "thread", ["worker", "inline"]);
   checkNumber(connectTimeoutMs, "connectTimeoutMs", TIME_BOUNDS);
   checkNumber(silenceMsMax, "silenceMsMax", TIME_BOUNDS);
+  checkNumber(waitForServerMs, "waitForServerMs", { min: 0, max: Number.POSITIVE_INFINITY, integer: false });
+  checkSignal(signal);
   checkTimeout(timeoutMs);
   if (log !== undefined && typeof log !== "function")
     throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
@@ -97,6 +131,8 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
     protocol,
     consistency,
     connectTimeoutMs,
+    waitForServerMs,
+    signal,
     timeoutMs: Math.min(timeoutMs, Number.MAX_SAFE_INTEGER),
     silenceMsMax,
     thread,
@@ -136,11 +172,13 @@ function checkedAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
   }
   throw invalidArgument(
     "auth",
-    "it must be { username, password }, or { token } with printable ASCII or a function that returns it",
+    `it must be { username, password }, or { token } with ${TOKEN_FORM} or a function that returns it`,
   );
 }
 
-/** Tells whether a value can stand in the header of a request. */
+export const TOKEN_FORM: string = `1 to ${TOKEN_LENGTH_MAX} characters of printable ASCII`;
+
+/** Returns whether a server could accept the value as a token, with or without the prefix "Bearer ". */
 export function isToken(token: unknown): token is string {
-  return typeof token === "string" && /^[!-~]{1,12000}$/.test(token);
+  return typeof token === "string" && token.length <= TOKEN_LENGTH_MAX && /^[!-~](?:[ -~]*[!-~])?$/.test(token);
 }

@@ -6,8 +6,9 @@ import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
 import { AuthCalls } from "../client/auth/auth-calls.ts";
 import { passwordProblem } from "../client/auth/passwords.ts";
 import { failure } from "../client/caller-stack.ts";
+import { aborted } from "../client/calls/call-context.ts";
 import { BATCH_BYTES_MAX } from "../client/calls/calls.ts";
-import type { Client, Primitives } from "../client/client.ts";
+import type { Primitives } from "../client/client.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 import { LocalEngine } from "../client/opening/local-engine.ts";
 import type { EngineSettings } from "../client/options/engine-options.ts";
@@ -16,7 +17,7 @@ import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import type { FromNode, NodePort, ToNode } from "../node/context/boundary.ts";
-import type { ConnectSettings } from "./options.ts";
+import type { ConnectSettings, RemoteClient } from "./options.ts";
 import { REQUEST_HEAD_BYTES } from "./own-link.ts";
 import { Renewals, type RenewalThread, type RenewalThreadEvents } from "./renewals.ts";
 import { Addresses } from "./routing/addresses.ts";
@@ -26,12 +27,20 @@ import { Router, type RouterListener } from "./routing/router.ts";
 const CLOSE_TIMEOUT_MS = 10_000;
 /** close() waits this long for the answers to calls that are under way. */
 const DRAIN_MS = 1_000;
+/** How long the first DNS lookups may take before `connectTimeoutMs` starts anyway. */
+const LOOKUP_MS_MAX = 30_000;
 
 /** All that a remote client knows of the world. */
 export interface RemoteHost {
   readonly clock: Clock;
+  /** The clock of locks and jobs, whose timers keep the process alive as those of an engine do. Default: `clock`. */
+  readonly recipeClock?: Clock;
   readonly random: Random;
   readonly dial: Dial;
+  /** Resolves when the names of the endpoints have been looked up once. */
+  readonly resolved?: Promise<unknown>;
+  /** Sets whether the client keeps the process alive. */
+  keepAlive?(isOn: boolean): void;
   /** Starts the thread that renews leases. Without it, they are renewed in the caller's thread. */
   readonly startThread?: ((addresses: readonly string[], events: RenewalThreadEvents) => RenewalThread) | undefined;
   /** Is called when the client has ended, or could not connect. */
@@ -39,7 +48,7 @@ export interface RemoteHost {
 }
 
 /** Settles as connect() does. */
-export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): Promise<Client> {
+export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): Promise<RemoteClient> {
   return new Promise((resolve) => void new RemotePort(settings, host, resolve));
 }
 
@@ -47,16 +56,20 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
 class RemotePort implements NodePort, RouterListener {
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;
-  readonly #settle: (client: Client | PromiseLike<never>) => void;
+  readonly #settle: (client: RemoteClient | PromiseLike<never>) => void;
   readonly #router: Router;
   readonly #renewals: Renewals;
-  readonly #connecting: Timer;
+  /** Runs when connect() has waited long enough. It is undefined once connect() has settled. */
+  #connecting: Timer | undefined;
   /** Is undefined until the first link is there. */
   #engine: LocalEngine | undefined;
   #problem: EngineError | undefined;
   #isLate = false;
+  #isRef = true;
+  #isClosing = false;
+  #isEnded = false;
 
-  constructor(settings: ConnectSettings, host: RemoteHost, settle: (client: Client | PromiseLike<never>) => void) {
+  constructor(settings: ConnectSettings, host: RemoteHost, settle: (client: RemoteClient | PromiseLike<never>) => void) {
     const { clock, startThread } = host;
     const addresses = new Addresses(settings.endpoints, settings.auth !== undefined);
     this.#settings = settings;
@@ -70,19 +83,50 @@ class RemotePort implements NodePort, RouterListener {
       onLost: (call) => this.onAnswer({ kind: "lost", call }),
       startThread: startThread && ((events) => startThread(addresses.all, events)),
     });
-    this.#connecting = clock.setTimer(settings.connectTimeoutMs, () => {
-      this.#isLate = true;
-      if (this.#problem !== undefined) this.onUnreachable(this.#problem);
-    });
+    this.#updateKeepAlive();
+    const { connectTimeoutMs, waitForServerMs, signal } = settings;
+    const waitUntil = clock.now() + waitForServerMs;
+    const giveUpAfter = (delayMs: number): void => {
+      this.#connecting?.cancel();
+      this.#connecting = clock.setTimer(Math.max(delayMs, waitUntil - clock.now()), () => {
+        this.#isLate = true;
+        if (this.#problem !== undefined) this.onUnreachable(this.#problem);
+      });
+    };
+    giveUpAfter(connectTimeoutMs + (host.resolved === undefined ? 0 : LOOKUP_MS_MAX));
+    void host.resolved?.then(() => this.#connecting !== undefined && giveUpAfter(connectTimeoutMs));
+    if (signal?.aborted === true) this.#onAbort();
+    else signal?.addEventListener("abort", this.#onAbort);
   }
 
-  readonly onAnswer = (answer: FromNode): void => this.#engine?.receive(answer);
+  readonly onAnswer = (answer: FromNode): void => {
+    this.#engine?.receive(answer);
+    if (!this.#isRef) this.#updateKeepAlive();
+  };
 
   onUnreachable(error: EngineError): void {
+    if (this.#connecting === undefined) return;
+    if (this.#isLate || error.code === "UNAUTHENTICATED") return this.#reject(error);
+    if (this.#problem === undefined && this.#settings.waitForServerMs > 0)
+      this.#settings.log({ level: "warn", message: "waiting for a server", fields: { reason: error.message } });
     this.#problem = error;
-    if (this.#engine !== undefined || !(this.#isLate || error.code === "UNAUTHENTICATED")) return;
+  }
+
+  readonly #onAbort = (): void => this.#reject(aborted(this.#settings.signal!, false));
+
+  #reject(error: EngineError): void {
     this.#end();
     this.#settle(failure(error));
+  }
+
+  #stopConnecting(): void {
+    this.#connecting?.cancel();
+    this.#connecting = undefined;
+    this.#settings.signal?.removeEventListener("abort", this.#onAbort);
+  }
+
+  #updateKeepAlive(): void {
+    this.#host.keepAlive?.(!this.#isEnded && (this.#isRef || this.#isClosing || this.#router.isAwaited));
   }
 
   onLink(link: MemberLink, isRestored: boolean): void {
@@ -103,20 +147,22 @@ class RemotePort implements NodePort, RouterListener {
     const { calls } = internalsOf(engine)!.context;
     // An etcd takes one call at a time. In a session, several batches fit into the window at once.
     calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: batchBytesOf(limits) });
-    this.#connecting.cancel();
+    this.#stopConnecting();
     this.#settle(this.#clientOf(engine, protocol));
     return engine;
   }
 
   /** Returns an object with the calls of a client, and without those that only a member has. */
-  #clientOf(engine: LocalEngine, protocol: MemberLink["protocol"]): Client {
-    const { clock, random } = this.#host;
+  #clientOf(engine: LocalEngine, protocol: MemberLink["protocol"]): RemoteClient {
+    const { random, recipeClock: clock = this.#host.clock } = this.#host;
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {
+      this.#isClosing = true;
+      this.#updateKeepAlive();
       const recipesClosed = scope.close();
       return (closing ??= scope.isEmpty ? engine.close() : recipesClosed.then(() => engine.close()));
     };
-    const client: Primitives = {
+    const client: Primitives & Pick<RemoteClient, "ref" | "unref"> = {
       get: engine.get.bind(engine),
       getMany: engine.getMany.bind(engine),
       range: engine.range.bind(engine),
@@ -139,6 +185,8 @@ class RemotePort implements NodePort, RouterListener {
       cluster: engine.cluster,
       // An etcd wants to hash passwords itself. A client never changes its protocol.
       auth: protocol === "etcd" ? new AuthCalls(internalsOf(engine)!.context, unhashed) : engine.auth,
+      ref: () => (this.ref(), client as RemoteClient),
+      unref: () => (this.unref(), client as RemoteClient),
       close,
       [Symbol.asyncDispose]: close,
     };
@@ -149,7 +197,7 @@ class RemotePort implements NodePort, RouterListener {
       closeTimeoutMs: CLOSE_TIMEOUT_MS,
       clusterId: () => this.#router.clusterId,
     });
-    return client as Client;
+    return client as RemoteClient;
   }
 
   revision(): number {
@@ -164,6 +212,17 @@ class RemotePort implements NodePort, RouterListener {
         this.#router.drain(DRAIN_MS, () => queueMicrotask(() => this.onAnswer({ kind: "closed" })));
       }
     }
+    if (!this.#isRef) this.#updateKeepAlive();
+  }
+
+  ref(): void {
+    this.#isRef = true;
+    this.#updateKeepAlive();
+  }
+
+  unref(): void {
+    this.#isRef = false;
+    this.#updateKeepAlive();
   }
 
   terminate(): Promise<void> {
@@ -172,7 +231,9 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   #end(): void {
-    this.#connecting.cancel();
+    this.#isEnded = true;
+    this.#updateKeepAlive();
+    this.#stopConnecting();
     this.#renewals.close();
     this.#router.close();
     this.#host.close();
@@ -181,8 +242,6 @@ class RemotePort implements NodePort, RouterListener {
   // These concern the thread of a node. Answers go straight to the engine's client.
   onMessages(): void {}
   onGone(): void {}
-  ref(): void {}
-  unref(): void {}
 }
 
 function unhashed(password: string): Promise<string> {

@@ -4,8 +4,9 @@
  */
 import { CLIENT_ADDRESS_BYTES_MAX, CLIENT_ADDRESSES_MAX, isClientAddress } from "../client/opening/client-addresses.ts";
 import { describeValue } from "../client/checks.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, messageOf } from "../errors.ts";
 import { formatAddress, isWildcard, parseAddress, parseMemberPlaces } from "../host/address.ts";
+import { parseEndpoint } from "../rpc/grpc/address.ts";
 
 /** Throws INVALID_ARGUMENT. */
 export function checkAdvertised(urls: readonly string[]): void {
@@ -16,6 +17,11 @@ export function checkAdvertised(urls: readonly string[]): void {
     if (!isClientAddress(url)) {
       const shown = JSON.stringify(String(url).slice(0, CLIENT_ADDRESS_BYTES_MAX));
       throw invalidArgument("advertise", `a URL must have at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and no blanks: ${shown}`);
+    }
+    try {
+      parseEndpoint(url, false);
+    } catch (error) {
+      throw invalidArgument("advertise", `clients could not dial it: ${messageOf(error)}`);
     }
   }
 }

@@ -8,7 +8,7 @@ import type { Client } from "../client/client.ts";
 import type { Engine } from "../client/engine.ts";
 import type { EngineOptions } from "../client/options/engine-options.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
-import type { ConnectOptions } from "../remote/options.ts";
+import type { ConnectOptions, RemoteClient } from "../remote/options.ts";
 import { SimClients } from "./simulated/sim-clients.ts";
 import { followEngine, type FollowedEngine } from "./test-cluster-engine.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
@@ -53,7 +53,7 @@ export interface TestCluster extends AsyncDisposable {
    * network, and closes with the cluster. For link() and partition(), the clients are named c1, c2
    * and so on. `tls`, `auth` and `thread` have no effect.
    */
-  connect(options?: Omit<ConnectOptions, "endpoints">): Promise<Client>;
+  connect(options?: Omit<ConnectOptions, "endpoints">): Promise<RemoteClient>;
   /** Waits until there is a leader. */
   leader(): Promise<Engine>;
   readonly clock: {
@@ -168,7 +168,7 @@ class VirtualCluster implements TestCluster {
     return followed.engine;
   }
 
-  async connect(options: Omit<ConnectOptions, "endpoints"> = {}): Promise<Client> {
+  async connect(options: Omit<ConnectOptions, "endpoints"> = {}): Promise<RemoteClient> {
     if (this.#closing !== undefined) throw new EngineError("CLOSED", "the cluster is closed", {});
     const { engine: client } = followEngine(await this.#driver.wait(this.#remotes.connect(options)), this.#driver);
     this.#clients.push(client);

@@ -86,6 +86,7 @@ export class Calls extends CallSender {
   #reads: OpenReads | undefined;
   #batchCallsMax = Math.min(COMMANDS_MAX, READS_MAX);
   #batchBytesMax = BATCH_BYTES_MAX;
+  #sharedBytesMax = Number.POSITIVE_INFINITY;
   /** A batch begins with room for a little more than the last one had, so that it seldom grows. */
   #capacityBytes = 0;
   #scheduled = false;
@@ -111,10 +112,14 @@ export class Calls extends CallSender {
     this.#nextCall = options.firstCall ?? 1;
   }
 
-  /** Closes each batch when it has this many calls, or more than this many bytes. */
+  /**
+   * Closes each batch when it has this many calls, or more than this many bytes. A write that would
+   * double that size gets its own batch, so that no other write fails if a proxy rejects it.
+   */
   limitBatches({ calls, bytes }: { readonly calls: number; readonly bytes: number }): void {
     this.#batchCallsMax = calls;
     this.#batchBytesMax = bytes;
+    this.#sharedBytesMax = 2 * bytes;
   }
 
   writes(timeoutMs: number, isUrgent = false, isOfAccounts = false): CommandBatch {
@@ -146,11 +151,20 @@ export class Calls extends CallSender {
 
   /** Without `caller`, the command is the application's. */
   wrote(waiter: WriteWaiter, caller?: Caller): void {
+    if (this.#packed!.batch.bytes > this.#sharedBytesMax && this.#packed === this.#writes) this.#isolateLast();
     const { batch, waiters } = this.#packed!;
     if (caller !== undefined) batch.calledBy(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pending++;
     this.#schedule();
+  }
+
+  #isolateLast(): void {
+    const writes = this.#writes!;
+    if (writes.waiters.length === 0) return;
+    const batch = writes.batch.splitLast();
+    this.#closeWrites();
+    this.#packed = this.#writes = { ...writes, batch, waiters: [] };
   }
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {

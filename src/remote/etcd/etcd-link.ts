@@ -1,9 +1,12 @@
 /** A link in etcd's protocol. It translates each call for a node into requests for etcd, and back. */
 import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
 import type { MemberLimits } from "../../api/remote/protocol.ts";
+import { needsOfCall } from "../../client/auth/call-needs.ts";
+import { namingDenied } from "../../client/calls/account-errors.ts";
 import { OP_LEASE_GRANT } from "../../core/kv/commands/command.ts";
 import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
+import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
 import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
@@ -25,6 +28,9 @@ const LIMITS: MemberLimits = {
   answerBytesMax: ANSWER_MESSAGE_BYTES_MAX,
   keptTtlMsMin: 300,
 };
+
+/** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */
+const DRAIN_MS_MAX = 2_000;
 
 /** Resolves when the member has told its status. Rejects with an RpcError, or with UNAUTHENTICATED. */
 export async function openEtcdLink(
@@ -56,6 +62,9 @@ class EtcdLink implements MemberLink {
    */
   #earlier: Promise<unknown> = Promise.resolve();
   readonly #onAnswered = new Map<CallId, () => void>();
+  /** The calls in flight that cannot be resent over the next link. */
+  readonly #changes = new Set<CallId>();
+  #drainTimer: Timer | undefined;
   #isPinging = false;
 
   constructor(connection: EtcdConnection, members: EtcdMembers, { status, version }: EtcdStatus) {
@@ -64,7 +73,20 @@ class EtcdLink implements MemberLink {
     this.status = status;
     this.progressRefusal = progressRefusalOf(version);
     connection.channel.onLost = () => this.#output.end(noEndpoint("the connection is lost"));
+    connection.channel.onDraining = () => this.#drain();
   }
+
+  get isDraining(): boolean {
+    return this.#drainTimer !== undefined;
+  }
+
+  /** Proxies retire connections routinely: nginx does after 1,000 requests, and on each reload. */
+  #drain(): void {
+    if (!this.#output.isEnded) this.#drainTimer ??= this.#connection.clock.setTimer(DRAIN_MS_MAX, this.#retire);
+    if (this.#changes.size === 0) this.#retire();
+  }
+
+  readonly #retire = (): void => this.#output.end(noEndpoint("the server or a proxy has closed the connection (GOAWAY)"));
 
   get revision(): number {
     return this.#connection.revision;
@@ -79,7 +101,7 @@ class EtcdLink implements MemberLink {
   }
 
   send(call: ToNode): void {
-    if (this.#output.isEnded) return;
+    if (this.#output.isEnded || (this.isDraining && call.kind === "watch")) return;
     if (call.kind === "watch") this.#watch(call).catch(this.#lose);
     else if (call.kind === "watchCredit") this.#watches.get(call.watches[0]!)?.credit(call.bytes[0]!);
     else if (call.kind === "watchProgress") this.#watches.get(call.watch)?.requestProgress();
@@ -88,7 +110,7 @@ class EtcdLink implements MemberLink {
   }
 
   ping(): void {
-    if (this.#isPinging) return;
+    if (this.#isPinging || this.isDraining) return;
     this.#isPinging = true;
     this.#readStatus(new EtcdCalls(this.#connection, Number.POSITIVE_INFINITY))
       .catch((error: unknown) => {
@@ -105,6 +127,7 @@ class EtcdLink implements MemberLink {
   readonly #lose = (error: unknown): void => this.#output.end(noEndpoint(`the connection is lost: ${messageOf(error)}`, error));
 
   #release(): void {
+    this.#drainTimer?.cancel();
     for (const id of [...this.#calls.keys(), ...this.#watches.keys()]) this.#forget(id);
     this.#connection.channel.close();
   }
@@ -112,6 +135,7 @@ class EtcdLink implements MemberLink {
   #forget(id: CallId): void {
     this.#calls.get(id)?.cancel();
     this.#calls.delete(id);
+    this.#changes.delete(id);
     this.#watches.get(id)?.close();
     this.#watches.delete(id);
     this.#letWritesPass(id);
@@ -152,7 +176,7 @@ class EtcdLink implements MemberLink {
       const failure = await etcdFailure(error, watch.etcd, { access: "read", timeoutMs: 0 });
       // After any other error the watch goes on over the next link.
       if (!["PERMISSION_DENIED", "UNAUTHENTICATED", "INVALID_ARGUMENT", "OVERLOADED"].includes(failure.code)) throw error;
-      answer({ kind: "failed", call, error: toWire(failure) });
+      answer({ kind: "failed", call, error: toWire(namingDenied(failure, () => needsOfCall(order))) });
     }
     this.#forget(call);
   }
@@ -160,6 +184,8 @@ class EtcdLink implements MemberLink {
   async #call(call: AnsweredCall): Promise<void> {
     const etcd = new EtcdCalls(this.#connection, call.timeoutMs);
     this.#calls.set(call.call, etcd);
+    const isChange = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
+    if (isChange) this.#changes.add(call.call);
     let answer: FromNode | undefined;
     while (answer === undefined) {
       try {
@@ -170,11 +196,16 @@ class EtcdLink implements MemberLink {
         const isHarmless = failed.access === "read" || (call.kind === "write" && call.isUrgent === true);
         if (isEtcdBusy(error)) this.ping();
         if (isEtcdBusy(error) && isHarmless) await etcd.pause();
-        else answer = { kind: "failed", call: call.call, error: toWire(await etcdFailure(error, etcd, failed)) };
+        else {
+          const failure = namingDenied(await etcdFailure(error, etcd, failed), () => needsOfCall(call));
+          answer = { kind: "failed", call: call.call, error: toWire(failure) };
+        }
       }
     }
     this.#forget(call.call);
-    this.#output.answer(answer);
+    // A read that GOAWAY rejected was retried on a new connection, perhaps to a lagging member. The next link repeats it.
+    if (isChange || !this.isDraining) this.#output.answer(answer);
+    if (this.isDraining) this.#drain();
   }
 
   async #translate(etcd: EtcdCalls, call: AnsweredCall): Promise<FromNode> {

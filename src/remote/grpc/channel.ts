@@ -28,17 +28,26 @@ const TOKENS_MAX = 3;
 export class Channel {
   /** Is called when the connection is lost. */
   onLost: (() => void) | undefined;
+  /** If set, it is called instead of `onLost` for a graceful GOAWAY, and the channel stays open. */
+  onDraining: (() => void) | undefined;
   readonly #rpc: RpcClient;
   readonly #credentials: Credentials;
   readonly #loginMs: number;
   #renewing: Promise<void> | undefined;
 
   /** Connects with the first call. Throws INVALID_ARGUMENT if the certificates cannot be read. */
-  constructor(address: string, { tls, connectTimeoutMs }: ConnectSettings, credentials: Credentials) {
+  constructor(
+    address: string,
+    ipAddresses: readonly string[] | undefined,
+    { tls, connectTimeoutMs }: ConnectSettings,
+    credentials: Credentials,
+  ) {
     this.#credentials = credentials;
     this.#loginMs = connectTimeoutMs;
     this.#rpc = new RpcClient({
       endpoints: [address],
+      ipAddresses,
+      keepsAlive: false,
       tls: parseEndpoint(address, false).isTls ? readClientTls(tls) : undefined,
       connectTimeoutMs,
       messageBytesMax: ANSWER_MESSAGE_BYTES_MAX,
@@ -46,8 +55,9 @@ export class Channel {
       connectionMemoryBytesMax: UNREAD_BYTES_MAX,
       // The link has pings of its own. An etcd hangs up on a client that sends many of HTTP/2's.
       limits: { keepaliveTimeMs: 0, unreadBytesMax: UNREAD_BYTES_MAX },
-      onLost: () =>
+      onLost: (isDraining) =>
         queueMicrotask(() => {
+          if (isDraining && this.onDraining !== undefined) return this.onDraining();
           this.onLost?.();
           this.close();
         }),

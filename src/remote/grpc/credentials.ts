@@ -1,7 +1,7 @@
 /** The token with which a client's calls are made, and where the next one comes from. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
-import { isToken, type ConnectSettings } from "../options.ts";
+import { isToken, TOKEN_FORM, type ConnectSettings } from "../options.ts";
 
 /** A function is asked this often for a token that does not say when it expires. */
 const ASK_MS = 60_000;
@@ -72,7 +72,7 @@ export class Credentials {
         this.#after(connectTimeoutMs, () => reject(new Error(`it has not answered within ${connectTimeoutMs} ms`)));
         Promise.resolve(give()).then(resolve, reject);
       });
-      if (!isToken(token)) throw new TypeError("a token is a text of printable ASCII");
+      if (!isToken(token)) throw new TypeError(`a token must be ${TOKEN_FORM}`);
       this.token = token;
       this.onToken?.(token);
       const expiresAtMs = expiryOf(token);

@@ -28,6 +28,8 @@ export interface MemberLink {
   readonly heard: number;
   /** Says why watches cannot ask for progress, or is undefined if they can. */
   readonly progressRefusal?: EngineError | undefined;
+  /** The link accepts no new calls, and ends when its writes in flight have completed. */
+  readonly isDraining?: boolean;
   /** Replaces the listener. If the link has ended already, the new one is told so at once. */
   listen(listener: LinkListener): void;
   /** Never throws, and never answers before it returns. */

@@ -18,6 +18,7 @@ import { LinkChoice, type LinkChoiceOptions, type LinkUser } from "./link-choice
 import { noEndpoint, type MemberLink } from "./link.ts";
 import { ResumedWatch } from "./resumed-watch.ts";
 import { refusesToken, RoutedCall } from "./routed-call.ts";
+import { StreamResets } from "./stream-resets.ts";
 
 /** A member knows best why a call has taken too long. Its answer may come this much later. */
 const GRACE_MS = 100;
@@ -55,6 +56,8 @@ export class Router implements LinkUser {
   readonly #watches = new Map<CallId, ResumedWatch>();
   /** A backup cannot go on at another member. */
   readonly #backups = new Set<CallId>();
+  readonly #resets = new StreamResets();
+  #ownCalls = 0;
   #writeBytes = 0;
   #sentBytes = 0;
   #sentChanges = 0;
@@ -87,6 +90,11 @@ export class Router implements LinkUser {
 
   get isWaiting(): boolean {
     return this.#calls.size > 0;
+  }
+
+  /** Whether the application waits for a response. Lease renewals do not count. */
+  get isAwaited(): boolean {
+    return this.#calls.size > this.#ownCalls;
   }
 
   get canMove(): boolean {
@@ -145,6 +153,7 @@ export class Router implements LinkUser {
     const refusal = this.#refusalOf(routed);
     if (refusal !== undefined) return answer(routed.failure(refusal));
     this.#calls.set(call.call, routed);
+    if (call.call >= OWN_CALLS) this.#ownCalls++;
     this.#writeBytes += bytesOf(routed);
     if (call.kind === "backup" && call.backup === 0) this.#backups.add(call.call);
     this.#deadlines.add(routed);
@@ -174,15 +183,16 @@ export class Router implements LinkUser {
     if (this.#isTokenRefused && this.#sentChanges === 0) this.#choice.drop("the member does not take the token any more");
     const { link, isMoving } = this.#choice;
     if (this.#calls.size === 0) return this.#onIdle?.();
-    if (link === undefined || this.#isTokenRefused) return;
+    if (link === undefined || link.isDraining === true || this.#isTokenRefused) return;
     for (const routed of this.#waitingOthers) {
       if (this.#sent.size - this.#sentChanges >= SENT_MAX) break;
-      this.#send(routed, link);
+      if (this.#resets.admits(routed)) this.#send(routed, link);
     }
     // A change that waits here for a leader can still fail with the promise that nothing has happened.
     if (isMoving || !link.status.ready) return;
     for (const routed of this.#waitingChanges) {
-      if (this.#sentChanges >= SENT_MAX || this.#sentBytes >= SENT_BYTES_MAX || !this.#number(routed, link)) break;
+      if (this.#sentChanges >= SENT_MAX || this.#sentBytes >= SENT_BYTES_MAX || !this.#resets.admits(routed)) break;
+      if (!this.#number(routed, link)) break;
       this.#send(routed, link);
     }
   }
@@ -226,6 +236,7 @@ export class Router implements LinkUser {
   #send(routed: RoutedCall, link: MemberLink): void {
     this.#unqueue(routed);
     this.#sent.add(routed);
+    this.#resets.onSent(routed);
     this.#sentBytes += bytesOf(routed);
     if (routed.isChange) this.#sentChanges++;
     const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.endsAt - this.#options.clock.now())) };
@@ -244,7 +255,8 @@ export class Router implements LinkUser {
   #remove(routed: RoutedCall, results?: Uint8Array): void {
     if (routed.numbers !== undefined) this.#session.settle(routed.numbers, results);
     this.#unqueue(routed);
-    this.#calls.delete(routed.call.call);
+    if (this.#calls.delete(routed.call.call) && routed.call.call >= OWN_CALLS) this.#ownCalls--;
+    this.#resets.forget(routed);
     this.#deadlines.remove(routed);
     this.#writeBytes -= bytesOf(routed);
   }
@@ -302,6 +314,7 @@ export class Router implements LinkUser {
       routed.numbers = undefined;
       routed.isRepeatable = false;
     }
+    this.#resets.forget(routed);
     this.#unqueue(routed);
     this.#queue(routed);
   }
@@ -318,6 +331,7 @@ export class Router implements LinkUser {
     if (!isOverdue || !hasTime || !routed.isRepeatable) return this.#fail(routed, fromWire(answer.error));
     // The member has given up before the caller does.
     routed.isInDoubt ||= mayHaveApplied;
+    this.#resets.forget(routed);
     this.#unqueue(routed);
     this.#requeue();
   }
@@ -331,10 +345,11 @@ export class Router implements LinkUser {
 
   onLinkLost(error: EngineError): void {
     this.#isTokenRefused = false;
+    const rejected = this.#resets.onLinkLost(error, this.#sent);
     for (const routed of this.#sent) {
       routed.isInDoubt = true;
-      if (routed.isRepeatable) this.#unqueue(routed);
-      else this.#fail(routed, error);
+      if (routed.isRepeatable && !rejected.has(routed)) this.#unqueue(routed);
+      else this.#fail(routed, rejected.get(routed) ?? error);
     }
     this.#requeue();
   }

@@ -4,6 +4,8 @@
 export interface EndpointAddress {
   readonly host: string;
   readonly port: number;
+  /** The IP address of `host`, if the caller has resolved it. */
+  readonly ip?: string;
   /** The path of a Unix socket. If it is set, host and port are not used. */
   readonly path: string | undefined;
   readonly isTls: boolean;
@@ -20,10 +22,11 @@ export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddres
   if (unix !== null) {
     return { host: "", port: 0, path: unix[2], isTls: isTlsGiven || unix[1] === "s", authority: "localhost" };
   }
-  const scheme = /^(https?):\/\//.exec(text);
-  const rest = scheme === null ? text : text.slice(scheme[0].length).replace(/\/$/, "");
-  const parts = /^(\[[0-9a-fA-F:.]+\]|[^:/\s]+):([0-9]{1,5})$/.exec(rest);
-  const port = parts === null ? 0 : Number(parts[2]);
+  // gRPC has fixed paths, so the path of a URL is ignored, as etcd's client does.
+  const url = /^(https?):\/\/([^/?#]*)[^@]*$/is.exec(text);
+  const isTls = url === null ? isTlsGiven : url[1]!.toLowerCase() === "https";
+  const parts = /^(\[[0-9a-fA-F:.]+(?:%[\w.-]+)?\]|[^:/@[\]\s]+)(?::([0-9]{1,5}))?$/.exec(url?.[2] ?? text);
+  const port = Number(parts?.[2] ?? (url === null ? 0 : isTls ? 443 : 80));
   if (parts === null || port < 1 || port > 65_535) {
     // The text is not shown, because errors end up in logs.
     if (text.includes("@")) throw new TypeError("an endpoint cannot have a user or a password; give them in an option");
@@ -31,6 +34,5 @@ export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddres
       `not an endpoint: ${JSON.stringify(text)}; write "host:port", "https://host:port", "[::1]:port" or "unix:/path"`,
     );
   }
-  const isTls = scheme === null ? isTlsGiven : scheme[1] === "https";
-  return { host: parts[1]!.replace(/^\[|\]$/g, ""), port, path: undefined, isTls, authority: rest };
+  return { host: parts[1]!.replace(/^\[|\]$/g, ""), port, path: undefined, isTls, authority: parts[0] };
 }

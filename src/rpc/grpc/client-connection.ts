@@ -24,6 +24,7 @@ export interface ConnectionSettings {
   readonly turn: Turn;
   readonly tls: ConnectionOptions | undefined;
   readonly connectTimeoutMs: number;
+  readonly keepsAlive: boolean;
   readonly memory: MemoryBudget;
   readonly connectionMemoryBytesMax: number;
 }
@@ -82,6 +83,7 @@ export class ClientConnection {
       () => this.#onEnd(new Error(`no connection within ${settings.connectTimeoutMs} ms`)),
       settings.connectTimeoutMs,
     );
+    if (!settings.keepsAlive) for (const handle of [this.#socket, this.#timer]) handle.unref();
   }
 
   /** The HTTP/2 connection. It exists only after onReady. */
@@ -191,9 +193,10 @@ export class ClientConnection {
 }
 
 function openSocket(address: EndpointAddress, settings: ConnectionSettings): Socket {
-  const { host, port, path } = address;
-  const target = path === undefined ? { host, port } : { path };
+  const { host, port, path, ip = host } = address;
+  const target = path === undefined ? { host: ip, port } : { path };
   if (!address.isTls) return connectTcp({ ...target, noDelay: true });
-  const named = path === undefined && isIP(host) === 0 ? { servername: host } : {};
+  // The server name has no trailing dot (RFC 6066, section 3).
+  const named = path === undefined && isIP(host) === 0 ? { servername: host.replace(/\.$/, "") } : {};
   return connectTls({ ...named, ...settings.tls, ...target, ALPNProtocols: ["h2"] });
 }

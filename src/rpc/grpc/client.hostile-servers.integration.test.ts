@@ -247,6 +247,7 @@ test("A connection without further stream ids is replaced, and ends with its las
       limits: HTTP2_LIMITS,
       turn: new Turn(1_000_000),
       tls: undefined,
+      keepsAlive: true,
       connectTimeoutMs: 5000,
       memory: new MemoryBudget(1_000_000),
       connectionMemoryBytesMax: 1_000_000,

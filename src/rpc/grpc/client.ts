@@ -27,7 +27,7 @@ const STAGGER_MS = 300;
 export interface RpcClientOptions {
   /**
    * The endpoints: "host:port", "http://host:port", "https://host:port", "[::1]:port",
-   * "unix:/path", or "unixs:/path" with TLS. There must be at least one. There is one connection,
+   * "unix:/path", or "unixs:/path" with TLS. The port of a URL defaults to 80 or 443. There must be at least one. There is one connection,
    * to the first endpoint that can be reached.
    */
   readonly endpoints: readonly string[];
@@ -55,8 +55,12 @@ export interface RpcClientOptions {
    * that exceed it fail with RESOURCE_EXHAUSTED. Default: 512 MiB.
    */
   readonly sendMemoryBytesMax?: number;
-  /** Is called when a connection is lost, or accepts no further calls. */
-  readonly onLost?: () => void;
+  /** Called when a connection is lost, or accepts no further calls but completes those in flight (`isDraining`). */
+  readonly onLost?: (isDraining: boolean) => void;
+  /** IP addresses to dial instead of resolving the host of the only endpoint. They are tried in order, with a stagger. */
+  readonly ipAddresses?: readonly string[] | undefined;
+  /** With false, neither sockets nor timers keep the process alive. Default: true. */
+  readonly keepsAlive?: boolean;
 }
 
 /**
@@ -68,7 +72,7 @@ export class RpcClient implements CallOwner {
   readonly sendMemory: MemoryBudget;
   readonly #endpoints: readonly Endpoint[];
   readonly #limits: Http2Limits;
-  readonly #deadlines = new Deadlines({ keepsAlive: true });
+  readonly #deadlines: Deadlines;
   readonly #connections = new Set<ClientConnection>();
   /** The number of calls that are in progress or waiting. */
   #calls = 0;
@@ -85,23 +89,27 @@ export class RpcClient implements CallOwner {
     if (options.endpoints.length === 0) throw new TypeError("a client needs at least one endpoint");
     this.messageBytesMax = wholeNumber("messageBytesMax", options.messageBytesMax, 4_194_304, 0, 4_294_967_295);
     this.#limits = resolveHttp2Limits(options.limits);
+    const { keepsAlive = true } = options;
+    this.#deadlines = new Deadlines({ keepsAlive });
     const turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, 536_870_912));
     this.sendMemory = turn.sendMemory;
     const settings: ConnectionSettings = {
       limits: this.#limits,
       turn,
       tls: options.tls,
+      keepsAlive,
       connectTimeoutMs: wholeNumber("connectTimeoutMs", options.connectTimeoutMs, 10_000, 1, TIMER_MS_MAX),
       memory: new MemoryBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
       connectionMemoryBytesMax: wholeNumber("connectionMemoryBytesMax", options.connectionMemoryBytesMax, 67_108_864),
     };
-    this.#endpoints = options.endpoints.map(
-      (text) =>
-        new Endpoint(parseEndpoint(text, options.tls !== undefined), settings, {
+    const addresses = options.endpoints.map((text) => parseEndpoint(text, options.tls !== undefined));
+    this.#endpoints = (options.ipAddresses?.map((ip) => ({ ...addresses[0]!, ip })) ?? addresses).map(
+      (address) =>
+        new Endpoint(address, settings, {
           onReady: (endpoint) => this.#onReady(endpoint),
           onFailed: (_endpoint, error) => this.#onFailed(error),
-          onLost: () => {
-            options.onLost?.();
+          onLost: (_endpoint, isDraining) => {
+            options.onLost?.(isDraining);
             this.#onLost();
           },
           onRoom: () => {
@@ -304,7 +312,7 @@ export class RpcClient implements CallOwner {
       if (next === undefined) return;
       next.connect();
       this.#stagger();
-    }, STAGGER_MS);
+    }, STAGGER_MS).unref();
   }
 
   #onReady(ready: Endpoint): void {

@@ -22,9 +22,9 @@ export interface EndpointEvents {
   onFailed(endpoint: Endpoint, error: Error): void;
   /**
    * Called when the connection is lost or accepts no further calls. A new one may be opened from
-   * `retryAtMs` on.
+   * `retryAtMs` on. `isDraining` means a graceful GOAWAY, after which calls in flight still complete.
    */
-  onLost(endpoint: Endpoint): void;
+  onLost(endpoint: Endpoint, isDraining: boolean): void;
   onRoom(): void;
   onConnection(connection: ClientConnection): void;
   onConnectionEnd(connection: ClientConnection): void;
@@ -81,13 +81,13 @@ export class Endpoint {
         // The server says that there are too many pings (gRFC A8). From now on the interval is
         // twice as long.
         if (code === Http2ErrorCode.ENHANCE_YOUR_CALM && reason === "too_many_pings") this.#keepaliveTimeMs *= 2;
-        this.#leave(connection);
+        this.#leave(connection, code === Http2ErrorCode.NO_ERROR);
       },
       onRoom: () => this.#events.onRoom(),
       onEnd: (error) => {
         this.#events.onConnectionEnd(connection);
         if (this.connection === connection) {
-          this.#leave(connection);
+          this.#leave(connection, false);
         } else if (this.#attempt === connection) {
           this.#attempt = undefined;
           this.isConnecting = false;
@@ -111,7 +111,7 @@ export class Endpoint {
     attempt?.close("another endpoint was faster");
   }
 
-  #leave(connection: ClientConnection): void {
+  #leave(connection: ClientConnection, isDraining: boolean): void {
     if (this.connection !== connection) return;
     this.connection = undefined;
     if (connection.hasAnswered || performance.now() - this.#readyAtMs >= PAUSE_MS_MAX) {
@@ -123,7 +123,7 @@ export class Endpoint {
       // single time may be chance, for example a server that was just closing.
       this.#pause();
     }
-    this.#events.onLost(this);
+    this.#events.onLost(this, isDraining);
   }
 
   #pause(): void {

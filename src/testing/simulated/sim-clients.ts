@@ -5,10 +5,9 @@
 import { AnswerRoom } from "../../api/answer-room.ts";
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
 import { ServedStream } from "../../api/remote/served-stream.ts";
-import type { Client } from "../../client/client.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { EngineError } from "../../errors.ts";
-import { resolveConnectOptions, type ConnectOptions } from "../../remote/options.ts";
+import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from "../../remote/options.ts";
 import { openOwnLink, type CallStream, type CallStreamListener } from "../../remote/own-link.ts";
 import { openRemoteClient } from "../../remote/remote-client.ts";
 import { noEndpoint, type Dial } from "../../remote/routing/link.ts";
@@ -44,7 +43,7 @@ export class SimClients {
   }
 
   /** Settles as connect() does. All nodes are the client's endpoints, and take it for `caller`. */
-  async connect(options: Omit<ConnectOptions, "endpoints">, caller: Caller = ANONYMOUS): Promise<Client> {
+  async connect(options: Omit<ConnectOptions, "endpoints">, caller: Caller = ANONYMOUS): Promise<RemoteClient> {
     const { nodes, scheduler } = this.#cluster;
     const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(urlOf) });
     if (settings.protocol === "etcd")

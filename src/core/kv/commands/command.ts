@@ -263,6 +263,20 @@ export class CommandBatch {
     this.#commands--;
   }
 
+  /** Moves the command that was just added to a new batch. It must have no caller yet. */
+  splitLast(): CommandBatch {
+    const { length } = this.#shape;
+    const next = new CommandBatch(0, this.#requestBytesMax, this.#featureLevel);
+    next.#end += length;
+    next.#commands = 1;
+    next.#buffer = new Uint8Array(next.#end);
+    next.#view = new DataView(next.#buffer.buffer);
+    next.#buffer.set(this.lastCommand(), BATCH_PREFIX_BYTES);
+    Object.assign(next.#shape, this.#shape);
+    this.removeLast();
+    return next;
+  }
+
   put(key: Uint8Array, value: Uint8Array, options: PutCommandOptions = NO_OPTIONS): void {
     const flags =
       (options.prevKv === true ? FLAG_PREV_KV : 0) |

@@ -1,0 +1,157 @@
+/** connect() behind real proxies: with the configurations of docs/proxies.md, and with nginx's defaults. */
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
+import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+import { freePorts } from "../host/node-free-ports.ts";
+import type { Client, ConnectOptions } from "../index.ts";
+import { startServed } from "../server/test/wire.ts";
+import { batchesOf, connected } from "./test/clients.ts";
+
+const PAGE = readFileSync(new URL("../../docs/proxies.md", import.meta.url), "utf8");
+const PATIENT = { timeoutMs: 60_000, connectTimeoutMs: 20_000, silenceMsMax: 60_000, waitForServerMs: 60_000 };
+
+interface Proxy {
+  readonly program: string | undefined;
+  /** The language of its code block in the documentation. */
+  readonly language: string;
+  argumentsFor(file: string): readonly string[];
+  complete?(configuration: string, directory: string): string;
+}
+
+const NGINX: Proxy = {
+  program: process.env["PROXY_NGINX"],
+  language: "nginx",
+  argumentsFor: (file) => ["-e", "stderr", "-c", file],
+  complete: (configuration, directory) => {
+    const paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${directory}/${name};`);
+    return `daemon off; master_process off; pid ${directory}/pid; events {} http { access_log off; ${paths.join(" ")} ${configuration} }`;
+  },
+};
+const PROXIES: Readonly<Record<string, Proxy>> = {
+  nginx: NGINX,
+  HAProxy: { program: process.env["PROXY_HAPROXY"], language: "haproxy", argumentsFor: (file) => ["-db", "-f", file] },
+  Envoy: {
+    program: process.env["PROXY_ENVOY"],
+    language: "yaml",
+    argumentsFor: (file) => ["--disable-hot-restart", "--concurrency", "1", "-c", file],
+  },
+};
+
+function startProxy(context: TestContext, proxy: Proxy, configuration: string): void {
+  const directory = temporaryDirectory(context);
+  const file = path.join(directory, `proxy.${proxy.language}`);
+  writeFileSync(file, proxy.complete?.(configuration, directory) ?? configuration);
+  const program = new Program(context, proxy.argumentsFor(file), { command: [proxy.program!] });
+  void program.ended.then((status) => status === "SIGKILL" || context.diagnostic(program.stderr));
+}
+
+/** Returns a client, and a function that returns how many connections it has lost. */
+async function clientOf(
+  context: TestContext,
+  port: number,
+  options: Partial<ConnectOptions> = {},
+): Promise<[Client, () => number]> {
+  let losses = 0;
+  const log = ({ message }: { message: string }): void => void (losses += Number(message === "the connection is lost"));
+  return [await connected(context, { endpoints: [`127.0.0.1:${port}`], ...PATIENT, log, ...options }), () => losses];
+}
+
+for (const [name, proxy] of Object.entries(PROXIES)) {
+  const skip = proxy.program === undefined && `${name} is not installed`;
+  test(
+    `the documented configuration of ${name} carries large calls and tokens, and survives a member`,
+    { skip },
+    async (context) => {
+      const [port, ...peerPorts] = (await freePorts(4)) as [number, ...number[]];
+      const bootstrap = Object.fromEntries(peerPorts.map((peerPort, i) => [`n${i + 1}`, `127.0.0.1:${peerPort}`]));
+      const members = await Promise.all(
+        Object.entries(bootstrap).map(([member, listen]) =>
+          startServed(
+            context,
+            { advertise: [`http://127.0.0.1:${port}`] },
+            { name: member, bootstrap, peer: { listen }, timeoutMs: 60_000 },
+          ),
+        ),
+      );
+      const ports = [port, ...members.map(({ address }) => address.split(":")[1])];
+      const configuration = new RegExp(`\`\`\`${proxy.language}\n([^\`]*)`)
+        .exec(PAGE)![1]!
+        .replaceAll(
+          /1?0\.0\.0\.(\d)(:|, port_value: )2379/g,
+          (_, host: string, between: string) => `127.0.0.1${between}${ports[Number(host)]}`,
+        );
+      startProxy(context, proxy, configuration);
+
+      const auth = { token: "t".repeat(TOKEN_LENGTH_MAX) };
+      const [client, losses] = await clientOf(context, port, { auth });
+      const [etcdClient] = await clientOf(context, port, { auth, protocol: "etcd" });
+      for (const each of [client, etcdClient]) for (let i = 0; i < 3; i++) await each.put("large", "x".repeat(1_200_000));
+      assert.equal(losses(), 0);
+
+      const { revision } = await client.put("n", "0");
+      const watches = [client, etcdClient].map((each) => batchesOf(each.watch("n", { fromRevision: revision + 1 })));
+      const lock = await client.lock("report", { ttlMs: 60_000 });
+      const { memberId } = await client.maintenance.status();
+      const lost = members.find(({ engine }) => engine.memberId === memberId)!;
+      await lost.server.close({ timeoutMs: 0 });
+      await lost.engine.close();
+      assert.equal(await client.increment("n"), 1);
+      for (const next of watches) assert.equal((await next()).kind, "events");
+      assert.equal(lock.signal.aborted, false);
+      await Promise.all([client.close(), etcdClient.close()]);
+    },
+  );
+}
+
+async function startDefaultNginx(context: TestContext): Promise<number> {
+  const [port] = (await freePorts(1)) as [number];
+  const { address } = await startServed(context, { advertise: [`http://127.0.0.1:${port}`] });
+  startProxy(context, NGINX, `server { listen 127.0.0.1:${port} http2; location / { grpc_pass grpc://${address}; } }`);
+  return port;
+}
+
+const WITH_NGINX = { skip: NGINX.program === undefined && "nginx is not installed" };
+
+test("behind nginx's defaults, an oversized write fails alone", WITH_NGINX, async (context) => {
+  const [client, losses] = await clientOf(context, await startDefaultNginx(context));
+  const before = client.increment("n");
+  const large = client.put("large", "x".repeat(1_200_000));
+  const after = client.increment("n");
+  await assert.rejects(large, { code: "REFUSED", message: /client_max_body_size 0/ });
+  assert.deepEqual([await before, await after, await client.get("large")], [1, 2, undefined]);
+  assert.equal(losses(), 2);
+  await assert.rejects(client.getMany(Array.from({ length: 120 }, () => "k".repeat(10_000))), { code: "REFUSED" });
+  await client.close();
+});
+
+test(
+  "behind nginx's defaults, writes that exceed its limit only together are applied once and in order",
+  WITH_NGINX,
+  async (context) => {
+    const [client, losses] = await clientOf(context, await startDefaultNginx(context));
+    const writes = Array.from({ length: 40 }, (_, i) => client.put("k", "x".repeat(i % 10 === 9 ? 950_000 : 50_000)));
+    const revisions = (await Promise.all(writes)).map(({ revision }) => revision);
+    assert.deepEqual(
+      revisions,
+      Array.from(revisions.keys(), (i) => revisions[0]! + i),
+    );
+    assert.ok(losses() > 3);
+    await client.close();
+  },
+);
+
+test("with etcd's protocol, no write fails when nginx retires a connection after 1,000 requests", WITH_NGINX, async (context) => {
+  const [client, losses] = await clientOf(context, await startDefaultNginx(context), { protocol: "etcd" });
+  const write = async (key: string): Promise<void> => {
+    for (let version = 1; version <= 150; version++) {
+      await client.put(key, "v");
+      assert.equal((await client.get(key))?.version, version);
+    }
+  };
+  await Promise.all(Array.from({ length: 8 }, (_, i) => write(`k${i}`)));
+  assert.ok(losses() >= 2);
+  await client.close();
+});

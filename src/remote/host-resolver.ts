@@ -1,0 +1,112 @@
+/**
+ * Resolves the host names of a remote client, independently of its connection attempts. A lookup
+ * that outlasts an attempt serves the next one, and the last known addresses are used while DNS is
+ * slow or down.
+ *
+ * Unlike members (transport/peer-resolver.ts), a client uses the system resolver, so that a name
+ * means what it means to the rest of the application. That takes a thread of libuv's pool, so each
+ * name has at most one lookup in flight.
+ */
+// oxlint-disable-next-line no-restricted-imports -- see above
+import { ADDRCONFIG, promises as dns } from "node:dns";
+import { isIP } from "node:net";
+import type { Clock } from "../host/clock.ts";
+
+/** How long a connection attempt waits for a lookup if it has earlier addresses to fall back on. */
+const FRESH_WAIT_MS = 100;
+/** Minimum pause between lookups of a name. After a slow lookup, the pause is as long as the lookup. */
+const PAUSE_MS_MIN = 250;
+/** Twice the number of given and discovered endpoints. */
+const NAMES_MAX = 256;
+const ADDRESSES_MAX = 16;
+
+/** Resolves with the IP addresses of a host, or rejects. */
+export type Lookup = (host: string) => Promise<readonly string[]>;
+
+// oxlint-disable-next-line no-restricted-globals -- the hints of net.connect() depend on the platform
+const HINTS = process.platform === "win32" ? 0 : ADDRCONFIG;
+
+const systemLookup: Lookup = async (host) => (await dns.lookup(host, { all: true, hints: HINTS })).map(({ address }) => address);
+
+interface Name {
+  addresses: readonly string[];
+  error: unknown;
+  pending: Promise<void> | undefined;
+  nextLookupAt: number;
+  /** The number of times that the addresses were handed out. */
+  uses: number;
+}
+
+export class HostResolver {
+  readonly #clock: Clock;
+  readonly #lookup: Lookup;
+  readonly #names = new Map<string, Name>();
+
+  constructor(clock: Clock, lookup: Lookup = systemLookup) {
+    this.#clock = clock;
+    this.#lookup = lookup;
+  }
+
+  /** Resolves when the host has been looked up, successfully or not. */
+  async prefetch(host: string): Promise<void> {
+    if (isName(host)) await this.#refresh(host).pending;
+  }
+
+  /**
+   * Resolves with the addresses of a name, or with undefined for anything else. Each call starts
+   * with the next address, so that one unhealthy server behind a name does not hide the others.
+   * Rejects with the resolver's error if the name has never had an address.
+   */
+  async resolve(host: string): Promise<readonly string[] | undefined> {
+    if (!isName(host)) return undefined;
+    const name = this.#refresh(host);
+    const { pending } = name;
+    if (pending !== undefined) await (name.addresses.length === 0 ? pending : this.#briefly(pending));
+    const { addresses, error } = name;
+    if (addresses.length === 0) throw error;
+    const first = name.uses++ % addresses.length;
+    return [...addresses.slice(first), ...addresses.slice(0, first)];
+  }
+
+  #briefly(pending: Promise<void>): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = this.#clock.setTimer(FRESH_WAIT_MS, resolve);
+      void pending.then(() => (timer.cancel(), resolve()));
+    });
+  }
+
+  #refresh(host: string): Name {
+    const name = this.#names.get(host) ?? {
+      addresses: [],
+      error: undefined,
+      pending: undefined,
+      nextLookupAt: -Infinity,
+      uses: 0,
+    };
+    this.#names.delete(host);
+    this.#names.set(host, name);
+    if (this.#names.size > NAMES_MAX) this.#names.delete(this.#names.keys().next().value!);
+    if (this.#clock.now() >= name.nextLookupAt)
+      name.pending ??= this.#lookUp(host, name).finally(() => (name.pending = undefined));
+    return name;
+  }
+
+  async #lookUp(host: string, name: Name): Promise<void> {
+    const startedAt = this.#clock.now();
+    try {
+      const found = await this.#lookup(host);
+      // A server that rotates its records must not cancel out the rotation in resolve().
+      const isSame = found.length === name.addresses.length && found.every((address) => name.addresses.includes(address));
+      if (!isSame) name.addresses = found.slice(0, ADDRESSES_MAX);
+    } catch (error) {
+      name.error = error;
+    }
+    const now = this.#clock.now();
+    name.nextLookupAt = now + Math.max(PAUSE_MS_MIN, now - startedAt);
+  }
+}
+
+/** The host of a Unix socket is empty. */
+function isName(host: string): boolean {
+  return host !== "" && isIP(host) === 0;
+}

@@ -1,0 +1,75 @@
+/**
+ * Recovers from a proxy that resets the stream of calls. A proxy treats the stream as one request,
+ * so a limit on the request body (nginx's client_max_body_size) applies to the sum of all calls.
+ *
+ * Resending everything at once would exceed the limit again before any response arrives. So the calls
+ * that were in flight, the suspects, are resent a few at a time. If a large one causes another reset
+ * at the start of a new stream, it can never pass, and only that call fails.
+ */
+import { EngineError } from "../../errors.ts";
+import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import type { RoutedCall } from "./routed-call.ts";
+
+/** Maximum bytes of suspects in flight. A larger request is sent alone. */
+const WINDOW_BYTES: number = 64 << 10;
+/** A request is at the start of its stream if it is this many times larger than everything before it. */
+const DOMINANCE = 16;
+
+export class StreamResets {
+  /** The suspects, each with its offset in the current stream, or undefined until it is resent. */
+  readonly #suspects = new Map<RoutedCall, number | undefined>();
+  #streamBytes = 0;
+  #inFlightBytes = 0;
+
+  /** Returns whether the call may be sent now. Small reads and lease renewals never wait. */
+  admits(routed: RoutedCall): boolean {
+    if (this.#suspects.size === 0) return true;
+    const bytes = requestBytesOf(routed);
+    if (this.#suspects.has(routed)) return this.#inFlightBytes === 0 || this.#inFlightBytes + bytes <= WINDOW_BYTES;
+    return this.#inFlightBytes === 0 || (!routed.isChange && bytes <= WINDOW_BYTES);
+  }
+
+  onSent(routed: RoutedCall): void {
+    const bytes = requestBytesOf(routed);
+    if (this.#suspects.has(routed)) {
+      if (this.#suspects.get(routed) === undefined) this.#inFlightBytes += bytes;
+      this.#suspects.set(routed, this.#streamBytes);
+    }
+    this.#streamBytes += bytes;
+  }
+
+  /** The call has a response, has failed, or must be resent for another reason. */
+  forget(routed: RoutedCall): void {
+    if (this.#suspects.size === 0) return;
+    if (this.#suspects.get(routed) !== undefined) this.#inFlightBytes -= requestBytesOf(routed);
+    this.#suspects.delete(routed);
+  }
+
+  /** Returns the calls in flight that must not be resent, each with its error. */
+  onLinkLost({ cause }: EngineError, inFlight: Iterable<RoutedCall>): ReadonlyMap<RoutedCall, EngineError> {
+    // A lost connection, and a server that stops, are UNAVAILABLE.
+    const isReset = RpcError.is(cause) && cause.code === GrpcStatus.INTERNAL;
+    const rejected = new Map<RoutedCall, EngineError>();
+    for (const routed of inFlight) {
+      const offset = this.#suspects.get(routed);
+      const bytes = requestBytesOf(routed);
+      if (isReset && offset !== undefined && bytes > WINDOW_BYTES && offset * DOMINANCE <= bytes)
+        rejected.set(routed, tooLarge(bytes));
+      if (isReset || offset !== undefined) this.#suspects.set(routed, undefined);
+    }
+    this.#streamBytes = 0;
+    this.#inFlightBytes = 0;
+    return rejected;
+  }
+}
+
+function requestBytesOf({ call }: RoutedCall): number {
+  if (call.kind === "write") return call.record.length;
+  if (call.kind === "read") return call.reads.length;
+  return call.kind === "readTxn" ? call.txn.length : 0;
+}
+
+function tooLarge(bytes: number): EngineError {
+  const reason = `a request of ${bytes} bytes caused a stream reset twice; if a proxy limits request bodies, lift the limit (nginx: client_max_body_size 0)`;
+  return new EngineError("REFUSED", reason, { reason });
+}
