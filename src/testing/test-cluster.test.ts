@@ -201,3 +201,51 @@ test("with real time, the wall clock counts", async () => {
     await cluster.close();
   }
 });
+
+test("leader() and settle() do not return a leader that was paused, cut off or crashed", async () => {
+  await using cluster = await createTestCluster({ seed: 1 });
+  const others = (name: string): string[] => ["n1", "n2", "n3"].filter((each) => each !== name);
+  const first = await cluster.leader();
+  cluster.partition(others(first.name));
+  const second = await cluster.leader();
+  assert.notEqual(second.name, first.name);
+  await cluster.settle();
+  cluster.pause(second.name);
+  const third = await cluster.leader();
+  assert.notEqual(third.name, second.name);
+  cluster.resume(second.name);
+  await cluster.settle();
+  await cluster.crash(third.name);
+  await cluster.settle();
+  assert.ok(cluster.engines.some((engine) => engine.isLeader()));
+});
+
+test("settle() does not wait for an engine that cannot catch up, and says so if there is no majority", async () => {
+  await using cluster = await createTestCluster({ seed: 1 });
+  const [name] = ["n1", "n2", "n3"].filter((each) => !cluster.engine(each).isLeader()) as [string];
+  const leader = await cluster.leader();
+  for (const [fault, state] of [
+    ["full", "full"],
+    ["failing", "failed"],
+  ] as const) {
+    cluster.disk(name, fault);
+    for (let i = 0; i < 100 && cluster.engine(name).state.kind !== state; i++) await leader.put("a", "x".repeat(5_000));
+    assert.equal(cluster.engine(name).state.kind, state);
+    await cluster.settle();
+    cluster.disk(name, "ok");
+  }
+  await cluster.restart(name);
+  await cluster.engine(name).close();
+  await cluster.settle();
+  await cluster.crash(leader.name);
+  await assert.rejects(cluster.settle(), { code: "TIMEOUT", message: new RegExp(`${leader.name} is down`) });
+});
+
+test("a misspelled fault or time is rejected, rather than ignored", async () => {
+  await using cluster = await createTestCluster({ nodes: 2 });
+  const invalid = { code: "INVALID_ARGUMENT" };
+  assert.throws(() => cluster.disk("n1", "broken" as never), invalid);
+  for (const fault of [{ loss: 1 }, { lossRate: 50 }, "down"])
+    assert.throws(() => cluster.link("n1", "n2", fault as never), invalid);
+  await assert.rejects(cluster.clock.advance("5s" as never), invalid);
+});

@@ -3,7 +3,7 @@
  * and time passes as fast as it can. Many clusters may run at once.
  */
 import { randomInt } from "node:crypto";
-import { checkChoice, checkOptions } from "../client/checks.ts";
+import { checkChoice, checkNumber, checkOptions, describeValue } from "../client/checks.ts";
 import type { Client } from "../client/client.ts";
 import type { Engine } from "../client/engine.ts";
 import type { EngineOptions } from "../client/options/engine-options.ts";
@@ -54,7 +54,7 @@ export interface TestCluster extends AsyncDisposable {
    * and so on. `tls`, `auth` and `thread` have no effect.
    */
   connect(options?: Omit<ConnectOptions, "endpoints">): Promise<RemoteClient>;
-  /** Waits until there is a leader. */
+  /** Waits for a leader that a majority follows. Rejects with TIMEOUT if there is none within two minutes. */
   leader(): Promise<Engine>;
   readonly clock: {
     now(): Date;
@@ -90,16 +90,23 @@ export interface TestCluster extends AsyncDisposable {
   disk(name: string, fault: "slow" | "full" | "failing" | "ok"): void;
   /**
    * Ends all faults of the network. Waits until all engines that run have one leader and have
-   * applied the same.
+   * applied the same. Engines that are paused, failed, closed or removed, or whose disk is full, are
+   * not waited for. Rejects with TIMEOUT after two minutes, for example without a majority.
    */
   settle(): Promise<void>;
   close(): Promise<void>;
 }
 
 const NODES_MAX = 9;
+/** leader() and settle() give up after this time, or after this many election timeouts if that is longer. */
+const WAIT_MS_MIN = 120_000;
+const WAIT_ELECTIONS = 30;
+/** In these states an engine never catches up. */
+const ENDED_STATES: ReadonlySet<string> = new Set(["failed", "closed", "removed"]);
 const SLOW_DISK = { minMs: 50, maxMs: 200 };
 
 const KNOWN: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine"]);
+const KNOWN_LINK: ReadonlySet<string> = new Set(["lossRate", "delayMs", "duplicateRate"]);
 /** The options that the cluster decides for its engines. */
 const OWN_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
 
@@ -118,6 +125,7 @@ export async function createTestCluster(options: TestClusterOptions = {}): Promi
     new SimCluster({ seed, nodes, engine: options.engine ?? {}, isObserved: false }),
     seed,
     time,
+    Math.max(WAIT_MS_MIN, WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0)),
   );
   await cluster.open();
   return cluster;
@@ -131,10 +139,13 @@ class VirtualCluster implements TestCluster {
   readonly #followed = new Map<string, FollowedEngine>();
   readonly #remotes: SimClients;
   readonly #clients: Client[] = [];
+  readonly #fullDisks = new Set<string>();
+  readonly #waitMsMax: number;
   #closing: Promise<void> | undefined;
 
-  constructor(cluster: SimCluster, seed: number, time: "virtual" | "real") {
+  constructor(cluster: SimCluster, seed: number, time: "virtual" | "real", waitMsMax: number) {
     this.seed = seed;
+    this.#waitMsMax = waitMsMax;
     this.#cluster = cluster;
     const driver = new TimeDriver(cluster.scheduler, time);
     this.#driver = driver;
@@ -143,10 +154,15 @@ class VirtualCluster implements TestCluster {
       this.#followed.set(node.name, followEngine(engine, driver));
       this.#remotes.serve(node);
     };
+    const sleep = async (ms: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<void> => {
+      if (typeof ms !== "number" || Number.isNaN(ms))
+        throw invalidArgument("ms", `it must be a number, not ${describeValue(ms)}`);
+      await driver.sleep(Math.max(0, ms), options?.signal);
+    };
     this.clock = {
       now: () => new Date(WALL_EPOCH_MS + cluster.scheduler.now),
-      sleep: (ms, options) => driver.sleep(ms, options?.signal),
-      advance: (ms) => driver.sleep(ms),
+      sleep,
+      advance: (ms) => sleep(ms),
     };
   }
 
@@ -176,12 +192,37 @@ class VirtualCluster implements TestCluster {
   }
 
   async leader(): Promise<Engine> {
-    let found: Engine | undefined;
-    await this.#driver.until(() => {
-      found = this.engines.find((engine) => engine.isLeader());
-      return found !== undefined;
-    });
-    return found as Engine;
+    const deadline = this.#cluster.scheduler.now + this.#waitMsMax;
+    for (;;) {
+      const claimants = (): readonly SimNode[] => this.#running().filter(({ engine }) => engine!.isLeader());
+      await this.#until(() => claimants().length > 0, deadline, "has no leader");
+      // A leader that is cut off does not know it yet. A linearizable read shows whether a majority follows it.
+      for (const engine of claimants().map(({ name }) => this.engine(name)))
+        if ((await engine.members({ timeoutMs: 5_000 }).catch(() => undefined)) !== undefined && engine.isLeader()) return engine;
+      await this.#driver.sleep(1);
+    }
+  }
+
+  #running(): readonly SimNode[] {
+    return this.#cluster.nodes.filter(
+      ({ engine, process }) => engine !== undefined && process?.isRunning === true && !ENDED_STATES.has(engine.state.kind),
+    );
+  }
+
+  async #until(holds: () => boolean, deadline: number, problem: string): Promise<void> {
+    const { scheduler } = this.#cluster;
+    // A long wait polls less often, so that a hopeless one fails quickly.
+    for (
+      const startedAt = scheduler.now;
+      scheduler.now <= deadline;
+      await this.#driver.sleep(1 + Math.floor((scheduler.now - startedAt) / 1_000))
+    )
+      if (holds()) return;
+    const states = this.#cluster.nodes.map(
+      ({ name, engine, process }) => `${name} is ${process?.isPaused === true ? "paused" : (engine?.state.kind ?? "down")}`,
+    );
+    const details = { timeoutMs: this.#waitMsMax, waitedFor: "leader" } as const;
+    throw new EngineError("TIMEOUT", `the cluster ${problem} after ${this.#waitMsMax} ms: ${states.join(", ")}`, details);
   }
 
   partition(...groups: readonly (readonly string[])[]): void {
@@ -190,7 +231,11 @@ class VirtualCluster implements TestCluster {
   }
 
   link(from: string, to: string, fault: LinkFault | "cut"): void {
+    if (fault !== "cut") checkOptions(fault, KNOWN_LINK, "fault");
     const { lossRate = 0, duplicateRate = 0, delayMs } = fault === "cut" ? {} : fault;
+    for (const [name, rate] of Object.entries({ lossRate, duplicateRate }))
+      checkNumber(rate, name, { min: 0, max: 1, integer: false });
+    checkNumber(delayMs, "delayMs", { min: 0, integer: false });
     this.#cluster.network.setLinkFaults(this.#machine(from), this.#machine(to), {
       ...HEALTHY_LINK,
       ...(delayMs === undefined ? {} : { delayMinMs: delayMs, delayMaxMs: delayMs }),
@@ -233,6 +278,8 @@ class VirtualCluster implements TestCluster {
 
   disk(name: string, fault: "slow" | "full" | "failing" | "ok"): void {
     const { disk } = this.#node(name);
+    checkChoice(fault, "fault", ["slow", "full", "failing", "ok"]);
+    this.#fullDisks[fault === "full" ? "add" : "delete"](name);
     disk.fileSystem.clearFaults();
     disk.speed = fault === "slow" ? SLOW_DISK : HEALTHY_DISK;
     if (fault === "full") disk.fileSystem.limit(0);
@@ -241,12 +288,18 @@ class VirtualCluster implements TestCluster {
 
   async settle(): Promise<void> {
     this.heal();
-    await this.#driver.until(() => {
-      const running = this.#cluster.nodes.filter((node) => node.engine !== undefined && node.process?.isRunning === true);
-      const leaders = new Set(running.map((node) => node.engine?.leader()?.id));
-      const applied = new Set(running.map((node) => this.#cluster.inside(node)?.appliedIndex));
-      return running.every((node) => node.engine?.state.kind === "ready") && leaders.size === 1 && applied.size === 1;
-    });
+    const isSettled = (): boolean => {
+      const running = this.#running();
+      // The others still follow a leader that has just crashed or paused.
+      const leader = running.find(({ engine }) => engine!.isLeader());
+      if (leader === undefined) return false;
+      const follows = (node: SimNode): boolean =>
+        (node.engine!.state.kind === "ready" || (node.engine!.state.kind === "full" && this.#fullDisks.size > 0)) &&
+        node.engine!.leader()?.id === leader.engine!.memberId &&
+        this.#cluster.inside(node)?.appliedIndex === this.#cluster.inside(leader)?.appliedIndex;
+      return running.every((node) => follows(node) || (this.#fullDisks.has(node.name) && node.engine!.state.kind === "full"));
+    };
+    await this.#until(isSettled, this.#cluster.scheduler.now + this.#waitMsMax, "has not settled");
   }
 
   close(): Promise<void> {

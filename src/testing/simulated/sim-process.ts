@@ -77,10 +77,11 @@ export class SimMachine {
 }
 
 /**
- * The most events that a stopped process keeps for later. Beyond it the oldest are lost, as a
- * kernel's buffers would overflow.
+ * The most events that a stopped process keeps for later. Beyond it new input is lost, as a
+ * kernel's buffers would overflow. The backlog runs in one instant, so this must stay below the
+ * scheduler's INSTANT_EVENTS_MAX.
  */
-const HELD_MAX = 100_000;
+const HELD_MAX = 40_000;
 
 /**
  * The kinds of events that can wait for a process. An event loop takes events of different kinds in
@@ -136,7 +137,8 @@ export class SimProcess {
       run();
       return;
     }
-    if (this.#held.length >= HELD_MAX) this.#held.shift();
+    // Timers are always kept. Without them, the process would never run again.
+    if (this.#held.length >= HELD_MAX && kind === "input") return;
     this.#held.push({ kind, run });
   }
 
