@@ -335,6 +335,12 @@ class BackendNode {
     return this.#internals.status.node.term;
   }
 
+  /** The ids of the members without a peer connection. Before the cluster has formed there are no ids. */
+  get unreachableMembers(): readonly string[] {
+    const { members, unreachableMembers = [] } = this.#internals.status.node;
+    return unreachableMembers.filter((id) => members.members.some((member) => member.id === id));
+  }
+
   /** The leader's id, which has 16 hex digits. Undefined if no leader is known. */
   get leader(): string | undefined {
     return this.#internals.status.node.leader;

@@ -277,6 +277,7 @@ test("tree and locks show the keys and the locks that exist", async () => {
   await says(["tree", "tree/", "--depth", "0"], "", EXIT.usage);
   const { id } = await json(["lease", "grant", "60"]);
   await ask(["put", `locks/x/${String(id).replace(/^0+/, "")}`, "me", "--lease", id as string]);
+  await says(["put", "none/0", "the id of no lease"], /./);
   const [lock] = await json(["locks", "locks/"]);
   assert.deepEqual([lock.name, lock.lease, lock.value, lock.waiting], ["locks/x", id, "me", 0]);
   await says(["locks", "locks/"], /^name +held by lease +token +waiting +value\nlocks\/x /);

@@ -33,7 +33,7 @@ interface Told {
 interface StatusParts {
   readonly space: Quota;
   /** Tells why there is no connection to other members. */
-  readonly links: { readonly texts: readonly string[] };
+  readonly links: { readonly texts: readonly string[]; readonly unreachable: readonly MemberId[] };
   readonly dataCheck: { readonly wrongMembers: readonly MemberId[] };
   readonly reads: { readonly hasCaughtUp: boolean };
   /** Says whether other members know this one no more. */
@@ -194,6 +194,7 @@ export class StatusReport {
       fullMembers,
       corruptMembers,
       linkProblems,
+      unreachableMembers: links.unreachable,
       isAuthEnabled,
     };
     this.#context.post({ kind: "status", status: this.#status });

@@ -258,6 +258,7 @@ export const PROTO_MESSAGES = {
     downgradeInfo: [13, "message etcdserverpb.DowngradeInfo"],
     warnings: [1000, "repeated string"],
     featureLevels: [1001, "message etcdserverpb.FeatureLevels"],
+    unreachableMembers: [1002, "repeated uint64 id"],
   },
   "etcdserverpb.FeatureLevels": { cluster: [1, "uint32"], newest: [2, "uint32"], heldBackBy: [3, "repeated string"] },
   "etcdserverpb.DowngradeInfo": { enabled: [1, "bool"], targetVersion: [2, "string"] },

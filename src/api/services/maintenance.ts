@@ -96,6 +96,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
     errors,
     isLearner: node.role === "learner",
     storageVersion: ETCD_VERSION,
+    unreachableMembers: node.unreachableMembers,
     ...data,
   };
 }

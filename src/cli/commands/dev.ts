@@ -41,7 +41,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
     ],
     notes: [
       "Each member takes two consecutive ports on 127.0.0.1, for clients and for peers: n1 has 2379 and 2380, n2 has 2381 and 2382.",
-      "The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit.",
+      "The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit. Ctrl-D exits too.",
     ],
   },
   run: async (line, world) => {
@@ -121,7 +121,7 @@ interface Dev {
 }
 
 async function prompt(dev: Dev, world: World): Promise<void> {
-  const isTerminal = world.isTerminal.stdout;
+  const isTerminal = world.isTerminal.stdin && world.isTerminal.stdout;
   const lines = createInterface({
     input: world.stdin,
     output: isTerminal ? process.stdout : undefined,
@@ -133,18 +133,23 @@ async function prompt(dev: Dev, world: World): Promise<void> {
   // On a terminal, Ctrl-C ends the command that runs. If none runs, it ends the prompt.
   let running: AbortController | undefined;
   lines.on("SIGINT", () => (running === undefined ? lines.close() : running.abort()));
+  // Ctrl-D also ends the command that runs. The end of piped input does not, because its lines are still to run.
+  const ended = new AbortController();
+  if (isTerminal) lines.on("close", () => ended.abort());
   if (isTerminal) lines.prompt();
   for await (const typed of lines) {
     const words = [...typed.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(
       ([, double, single, plain]) => double ?? single ?? plain ?? "",
     );
-    if (words[0] === "exit" || words[0] === "quit") break;
+    if (words[0] === "exit" || words[0] === "quit" || ended.signal.aborted) break;
     running = new AbortController();
-    const signal = AbortSignal.any([world.signal, running.signal]);
+    const signal = AbortSignal.any([world.signal, running.signal, ended.signal]);
     await runLine(words, dev, { ...world, signal }).catch((error: unknown) => world.say(exitOf(error, true).message));
     running = undefined;
-    if (isTerminal) lines.prompt();
+    if (isTerminal && !ended.signal.aborted) lines.prompt();
   }
+  // The shell's prompt starts on a line of its own.
+  if (ended.signal.aborted) await world.print("\n");
   world.signal.removeEventListener("abort", end);
   lines.close();
 }

@@ -1,4 +1,6 @@
 /** `locks` shows who holds locks, and who waits for them. */
+import { NO_ID } from "../../api/schema/messages.ts";
+import { isLockKey } from "../../client/recipes/locks/candidates.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { isJson, type ProgramCommand } from "../command.ts";
@@ -36,8 +38,8 @@ export const locks: ProgramCommand = {
           world.say(`only the first ${LOCK_KEYS_MAX} keys were looked at; give a PREFIX to see others`);
           break;
         }
-        const [, name, lease] = /^(.*)\/([0-9a-f]{1,16})$/s.exec(decodeText(kv.key) ?? "") ?? [];
-        if (name === undefined || lease === undefined || kv.lease !== lease.padStart(16, "0")) continue;
+        const [, name] = /^(.*)\/[^/]+$/s.exec(decodeText(kv.key) ?? "") ?? [];
+        if (name === undefined || kv.lease === NO_ID || !isLockKey({ keyBytes: kv.key, lease: kv.lease })) continue;
         const holders = byName.get(name);
         if (holders === undefined) byName.set(name, [kv]);
         else holders.push(kv);

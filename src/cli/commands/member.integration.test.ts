@@ -1,11 +1,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { freeAddresses } from "../../host/node-free-ports.ts";
+import { until } from "../../host/test/until.ts";
 import { Engine, type EngineOptions } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
-import { run } from "../test/world.ts";
+import { run, type Ran } from "../test/world.ts";
 
 test("the program changes members, and says what counts and why something is refused", { timeout: 60_000 }, async (context) => {
   const peers = await freeAddresses(["a", "b"]);
@@ -38,4 +40,44 @@ test("the program changes members, and says what counts and why something is ref
   await says(["move-leader", "b"], new RegExp(b.memberId));
   await says(["member", "demote", b.memberId], / b +learner/);
   await says(["member", "replace", a.memberId, b.memberId], /^id .*\n\w+ +b +voter.*\n$/);
+});
+
+test("member list marks the members that the server cannot reach, also without a quorum", async (context) => {
+  const bootstrap = await freeAddresses(["a", "b", "c"]);
+  const directory = temporaryDirectory(context);
+  const open = async (name: string): Promise<Engine> => {
+    const peer = { listen: bootstrap[name]! };
+    const engine = await Engine.open({
+      dataDir: `${directory}/${name}`,
+      name,
+      bootstrap,
+      peer,
+      thread: "inline",
+      unsafeNoFsync: true,
+    });
+    context.after(() => engine.close());
+    return engine;
+  };
+  const [a, b, c] = await Promise.all([open("a"), open("b"), open("c")]);
+  await Promise.all([a, b, c].map((engine) => engine.waitReady({ timeoutMs: 60_000 })));
+  const server = await serve(a, { listen: "127.0.0.1:0", frontEnds: 1 });
+  context.after(() => server.close({ timeoutMs: 0 }));
+  const list = (...more: string[]): Promise<Ran> => run(["member", "list", "--endpoints", server.addresses[0]!, ...more]);
+  const marks = (expected: string): Promise<void> =>
+    until(async () => {
+      const { code, stdout } = await list();
+      await sleep(50);
+      const marked = Array.from(stdout.matchAll(/ (\w) +voter \(unreachable\)/g), ([, name]) => name!);
+      return code === EXIT.done && marked.toSorted().join("") === expected;
+    }, 60_000);
+  await marks("");
+  await c.close();
+  await marks("c");
+  await b.close();
+  await until(async () => (await sleep(50), a.leader() === undefined), 60_000);
+  await marks("bc");
+  assert.deepEqual((await list("-o", "json")).stdout.match(/(?<="reachable":)\w+/g)?.toSorted(), ["false", "false", "true"]);
+  const back = await open("c");
+  await marks("b");
+  await Promise.all([a.close(), back.close()]);
 });

@@ -1,4 +1,5 @@
 /** The `member` commands show and change the members of a cluster. */
+import { isDenied } from "../../api/refused-logins.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { ASKING_OPTIONS, remoteOf, type Remote } from "../remote.ts";
 import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
@@ -34,7 +35,13 @@ export async function memberId(remote: Remote, word: string): Promise<string> {
   throw usageError(`${JSON.stringify(word)} is neither a member's id nor its name; the members are ${names.join(", ")}`);
 }
 
-async function showMembers(members: readonly Member[], line: CommandLine, world: World): Promise<void> {
+/** `unreachable` is undefined if it is unknown. */
+async function showMembers(
+  members: readonly Member[],
+  line: CommandLine,
+  world: World,
+  unreachable?: readonly string[],
+): Promise<void> {
   if (isJson(line, world)) {
     const shown = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => ({
       id: ID,
@@ -42,17 +49,31 @@ async function showMembers(members: readonly Member[], line: CommandLine, world:
       peerUrls: peerURLs,
       clientUrls: clientURLs,
       role: isLearner ? "learner" : "voter",
+      reachable: unreachable && !unreachable.includes(ID),
     }));
     return world.print(`${JSON.stringify(shown)}\n`);
   }
   const rows = members.map(({ ID, name, peerURLs, clientURLs, isLearner }) => [
     ID,
     name,
-    isLearner ? "learner" : "voter",
+    `${isLearner ? "learner" : "voter"}${unreachable?.includes(ID) === true ? " (unreachable)" : ""}`,
     peerURLs.join(","),
     clientURLs.join(","),
   ]);
   return world.print(table([["id", "name", "role", "members reach it at", "clients reach it at"], ...rows]));
+}
+
+/** Lists the members, and marks those that the server cannot reach. That matters most after quorum loss, so it works then too. */
+async function listMembers(remote: Remote, line: CommandLine, world: World): Promise<void> {
+  // etcd allows Status only to root.
+  const status = await remote.call("etcdserverpb.Maintenance", "Status", {}).catch((error: unknown) => {
+    if (!isDenied(error)) throw error;
+  });
+  const hasLeader = status?.leader !== NO_ID;
+  const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: hasLeader });
+  if (!hasLeader) world.say("this server has no leader, so its list of members may be out of date");
+  // etcd reports neither feature levels nor unreachable members.
+  await showMembers(members, line, world, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
 
 /** If the server is lost, another one is looked for during this time. */
@@ -68,9 +89,8 @@ async function followMembers(remote: Remote, line: CommandLine, world: World): P
   while (!signal.aborted) {
     try {
       for await (const _ of remote.stream("d_engine.client.RaftClientService", "WatchMembership", {}, { signal })) {
-        const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
         if (hasShown && !isJson(line, world)) await world.print("\n");
-        await showMembers(members, line, world);
+        await listMembers(remote, line, world);
         hasShown = true;
         lostAt = undefined;
       }
@@ -138,7 +158,7 @@ export const memberCommands: readonly ProgramCommand[] = [
   {
     spec: {
       name: "member list",
-      summary: "Shows the members.",
+      summary: "Shows the members, and marks those that the server cannot reach.",
       words: [],
       options: [{ name: "watch", kind: "flag", help: "Shows them again after each change, until a signal" }, ...ASKING_OPTIONS],
     },
@@ -146,12 +166,7 @@ export const memberCommands: readonly ProgramCommand[] = [
       const remote = remoteOf(line, world);
       try {
         if (line.flag("watch")) await followMembers(remote, line, world);
-        else
-          await showMembers(
-            (await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true })).members,
-            line,
-            world,
-          );
+        else await listMembers(remote, line, world);
         return EXIT.done;
       } finally {
         await remote.close();

@@ -301,6 +301,8 @@ export interface NodeStatus {
    * 10.0.0.2:2380: nobody listens there (ECONNREFUSED)".
    */
   readonly linkProblems: readonly string[];
+  /** The members that `linkProblems` describes. */
+  readonly unreachableMembers?: readonly string[];
   /** Auth is on, as far as this member has applied the log. Calls are not judged by this. */
   readonly isAuthEnabled?: boolean;
 }

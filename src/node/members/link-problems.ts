@@ -32,6 +32,11 @@ export class LinkProblems {
     this.#context = context;
   }
 
+  /** The members that `texts` describes. */
+  get unreachable(): readonly MemberId[] {
+    return [...this.#problems.keys()];
+  }
+
   onProblem(peer: MemberId, problem: string): void {
     if (this.#problems.get(peer) === problem) return;
     this.#problems.set(peer, problem);

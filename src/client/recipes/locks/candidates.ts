@@ -26,11 +26,11 @@ export function isCandidate(name: string, kv: KeyMeta): boolean {
 }
 
 /** Tells whether a key is a candidate of any name. */
-export function isLockKey(kv: KeyMeta): boolean {
+export function isLockKey(kv: { readonly keyBytes: Uint8Array; readonly lease: LeaseId | undefined }): boolean {
   return kv.lease !== undefined && isNamedAfterLease(Buffer.from(kv.keyBytes).toString("latin1").split("/").at(-1)!, kv);
 }
 
-function isNamedAfterLease(suffix: string, kv: KeyMeta): boolean {
+function isNamedAfterLease(suffix: string, kv: Pick<KeyMeta, "lease">): boolean {
   if (kv.lease === undefined) return false;
   if (suffix.padStart(16, "0") === kv.lease.padStart(16, "0")) return true;
   // Go prints a negative id with its sign. The elections of npm's etcd3 print decimal digits.

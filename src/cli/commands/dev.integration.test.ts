@@ -1,0 +1,35 @@
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { readdirSync } from "node:fs";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { Program, temporaryDirectory } from "../test/processes.ts";
+
+const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
+const skip = !/util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) && "a terminal needs script of util-linux";
+const CTRL_D = "\u0004";
+
+for (const isBusy of [false, true]) {
+  test(
+    `Ctrl-D ends dev cleanly ${isBusy ? "while a command runs" : "at its prompt"}`,
+    { skip, timeout: 120_000 },
+    async (context) => {
+      const TMPDIR = temporaryDirectory(context);
+      const command = `'${process.execPath}' '${MAIN}' dev --nodes 1 --port 0`;
+      const dev = new Program(context, ["-qec", command, "/dev/null"], { command: ["script"], environment: { TMPDIR } });
+      await dev.said(/d-engine> /);
+      if (isBusy) {
+        dev.child.stdin!.write("put colour blue\rwatch colour --rev 1\r");
+        await dev.said(/PUT[^]*blue/i);
+      }
+      dev.child.stdin!.write(CTRL_D);
+      assert.equal(await dev.ended, 0, dev.stdout);
+      assert.match(dev.stdout, /\n$/);
+      assert.doesNotMatch(dev.stdout, /error|abort/i);
+      assert.deepEqual(
+        readdirSync(TMPDIR).filter((name) => name.startsWith("d-engine-dev")),
+        [],
+      );
+    },
+  );
+}
