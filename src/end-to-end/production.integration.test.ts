@@ -9,7 +9,9 @@ import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { parse, parseAllDocuments } from "yaml";
 import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+import { run } from "../cli/test/world.ts";
 import { freePorts } from "../host/node-free-ports.ts";
+import { until } from "../host/test/until.ts";
 
 const page = readFileSync(new URL("../../docs/production.md", import.meta.url), "utf8");
 const skip = process.platform === "linux" ? false : "only Linux has 127.0.0.2 without being told to";
@@ -75,6 +77,25 @@ class Machines {
 const ready = (members: readonly Program[]): Promise<unknown> =>
   Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
 
+/** Enables auth, which adds checks, and waits until no member's status has a warning. */
+async function assertNoWarnings(machines: Machines): Promise<void> {
+  const files = path.join(machines.directory, "certs", "backup");
+  const tls = ["--cacert", `${files}/ca.pem`, "--cert", `${files}/cert.pem`, "--key", `${files}/key.pem`, "--timeout", "60s"];
+  const ask = async (member: number, command: string): Promise<string> => {
+    const ran = await run([...command.split(" "), "--endpoints", machines.here(`https://10.0.0.${member}:2379`), ...tls]);
+    assert.equal(ran.code, 0, ran.stderr);
+    return ran.stdout;
+  };
+  await ask(1, "user add root:secret");
+  await ask(1, "auth enable");
+  const isQuiet = async (member: number): Promise<void> => {
+    // The login shows that this member has applied the change.
+    await ask(member, "get colour --prefix --count-only --user root:secret");
+    await until(async () => !/^(warning|upgrade)/m.test(await ask(member, "status --user root:secret")), 30_000);
+  };
+  await Promise.all([1, 2, 3].map(isQuiet));
+}
+
 async function stop(members: readonly Program[]): Promise<void> {
   for (const { child } of members) child.kill("SIGTERM");
   // oxlint-disable-next-line no-await-in-loop -- they end together
@@ -124,6 +145,7 @@ test(
     const restored = start();
     await ready(restored);
     assert.equal(await machines.run(`get colour --print-value-only ${client}`), "blue\n");
+    await assertNoWarnings(machines);
     await stop(restored);
   },
 );
@@ -230,6 +252,7 @@ test(
       assert.ok(names.length > 0 || expr.startsWith("up{"), alert);
       for (const name of names) assert.match(metrics, new RegExp(`^${name}[ {]`, "m"), alert);
     }
+    await assertNoWarnings(machines);
     await stop(pods);
   },
 );
