@@ -6,6 +6,7 @@ import { test } from "node:test";
 import type { LocalEngine } from "../client/opening/local-engine.ts";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { createNodeFileSystem } from "../host/node-file-system.ts";
+import { until } from "../host/test/until.ts";
 import { Engine, EngineError, type EngineOptions, type LogRecord } from "../index.ts";
 import { loadIdentity, saveIdentity } from "../storage/identity-file.ts";
 import { encodeFrame } from "../transport/frame.ts";
@@ -323,6 +324,8 @@ test("a member whose machine has another address than before says so in the log"
   const told = records.find(({ message }) => message.startsWith("this machine does not have the address any more"));
   assert.equal(told?.fields["peerAddress"], "10.9.9.9:2380");
   assert.match(String(told.fields["has"]), /127\.0\.0\.1/);
+  await using moved = await Engine.open({ dataDir, thread: "inline", peer: { ...peer, advertise: peer.listen } });
+  await until(async () => (await moved.members()).members[0]?.peerAddress === peer.listen, 60_000);
 });
 
 test("every member accepts the largest possible request, even if the leader allows its own callers less", async () => {

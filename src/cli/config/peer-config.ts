@@ -42,11 +42,11 @@ export function peerOf(
     throw usageError(`${SETTING_OF_RULE[rule]} is given: listen-peer-urls with https is needed too, and peer-cert-file`);
   if (isOwn && ca !== undefined)
     throw usageError(
-      "peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file",
+      "peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file and peer-key-file",
     );
   if (isOwn && !settings.flag("insecure"))
     settings.warn(
-      "peer-auto-tls encrypts links, but every machine that reaches listen-peer-urls can rewrite all data. `d-engine certs` makes certificates that keep others out",
+      "peer-auto-tls encrypts links, but every machine that reaches listen-peer-urls can rewrite all data. `d-engine certs create` makes certificates that keep others out",
     );
   if (!isSecure && cert !== undefined) settings.warn("peer-cert-file changes nothing: listen-peer-urls does not say https");
   if (joinKey === undefined) warnOfOpen(settings, "listen-peer-urls", urls);

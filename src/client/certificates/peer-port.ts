@@ -27,7 +27,7 @@ export function peerPortWarningOf(admission: PeerAdmission, authorities: Accepte
   if (admission === "authority" && areRelated(authorities))
     return (
       `auth is on, but the peer port trusts the authority of clients' certificates too, and ${ABOVE}. ` +
-      "Give the members an authority of their own, allowed names or a join key"
+      "Give the members an authority of their own, a join key, or allowed names (certNames, --peer-cert-allowed-cn)"
     );
   return undefined;
 }

@@ -1,0 +1,223 @@
+/**
+ * Follows the advice in the CLI's errors and warnings: each case makes a mistake, checks the message,
+ * does what it says, and expects success. client/advice.integration.test.ts does so for the API.
+ *
+ * Advice that needs a cluster or a failure is followed beside its subject: --if-wiped in
+ * serve.corrections, `recover` and --force-new-cluster in recover.cluster, `auth recover` in
+ * auth-recover, `certs authority` in certs, the note of `member add` in serve.member-add, --port of
+ * `dev` in main, and the peer port warning in peer-port and production.
+ */
+import assert from "node:assert/strict";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { request, type IncomingMessage } from "node:http";
+import { test, type TestContext } from "node:test";
+import { Engine } from "../index.ts";
+import { serve } from "../server/index.ts";
+import { startServed } from "../server/test/wire.ts";
+import { parseCommandLine } from "./command-line.ts";
+import { configCheck } from "./commands/config.ts";
+import { loadConfig } from "./config/load-config.ts";
+import { nodeConfig } from "./config/node-config.ts";
+import { EXIT } from "./exit.ts";
+import { temporaryDirectory } from "./test/processes.ts";
+import { run, type Ran } from "./test/world.ts";
+
+/** A mistake, its message, and the remedies. A remedy that starts with "+" is appended to the mistake. */
+type Case = readonly [mistake: string, advice: RegExp, ...remedies: string[]];
+
+/** Names of the API, which a user of the CLI cannot act on. */
+const OPTION_NAME = /\b(peer|tls|auth|limits)\.[a-z]|\bbootstrap\b|\b[a-z]+[A-Z][a-z]+\b|: true\b/;
+
+/** A remedy may have several commands, separated by ";". */
+async function follow(cases: readonly Case[], execute: (line: string) => Promise<Ran>): Promise<void> {
+  for (const [mistake, advice, ...remedies] of cases) {
+    const { stderr } = await execute(mistake);
+    assert.match(stderr, advice, `${mistake}\n${stderr}`);
+    assert.doesNotMatch(stderr.replaceAll(/\/\S+/g, ""), OPTION_NAME);
+    for (const line of remedies.flatMap((remedy) => remedy.split("; "))) {
+      const ran = await execute(line.replace(/^\+/, `${mistake} `));
+      assert.equal(ran.code, EXIT.done, `${line}\n${ran.stderr}`);
+      assert.doesNotMatch(ran.stderr, advice);
+    }
+  }
+}
+
+/** Returns a directory with the certificates of the member n1 and the client app. */
+async function withCertificates(context: TestContext): Promise<string> {
+  const directory = temporaryDirectory(context);
+  assert.equal((await run(["certs", "create", "n1=127.0.0.1", "app", "--dir", directory])).code, EXIT.done);
+  return directory;
+}
+
+test("the advice about settings leads to a valid configuration", async (context) => {
+  const directory = await withCertificates(context);
+  writeFileSync(`${directory}/join.key`, "0123456789abcdef".repeat(4));
+  mkdirSync(`${directory}/etcd/member/wal`, { recursive: true });
+  const [cert, key, ca] = ["cert-file @/n1/cert.pem", "key-file @/n1/key.pem", "trusted-ca-file @/n1/ca.pem"];
+  const https = "--listen-client-urls https://127.0.0.1:2379";
+  const [tls, peerTls] = [`${https} --${cert} --${key}`, `--peer-${cert} --peer-${key} --peer-${ca}`];
+  const [peer, securePeer] = ["--listen-peer-urls http://127.0.0.1:2380", "--listen-peer-urls https://127.0.0.1:2380"];
+  const list = "--initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
+  const oidc = "--oidc-issuer http://keycloak:8080 --oidc-audience a";
+  await follow(
+    [
+      [
+        "--listen-client-urls http://0.0.0.0:2379",
+        /Use https, or give insecure/,
+        "+--insecure",
+        tls.replace("127.0.0.1", "0.0.0.0"),
+      ],
+      [https, /needs cert-file and key-file, or auto-tls/, tls, "+--auto-tls"],
+      [`${https} --${cert}`, /key-file is needed too/, tls],
+      [`${tls} --client-cert-auth`, /trusted-ca-file is needed too/, `+--${ca}`],
+      [`${tls} --client-cert-user dns`, /trusted-ca-file is needed too/, `+--${ca}`],
+      [`--${cert} --${key}`, /no URL of listen-client-urls says https/, tls],
+      [securePeer, /peer-cert-file, peer-key-file and peer-trusted-ca-file are needed/, `+${peerTls}`],
+      [`${securePeer},http://127.0.0.1:2381 ${peerTls}`, /use https for all/, `${securePeer},https://127.0.0.1:2381 ${peerTls}`],
+      [`${peer} --peer-cert-allowed-cn n1`, /https is needed too/, `${securePeer} ${peerTls} --peer-cert-allowed-cn n1`],
+      [
+        `${securePeer} --peer-auto-tls --peer-${ca}`,
+        /leave peer-trusted-ca-file out, or give peer-cert-file and peer-key-file/,
+        `${securePeer} --peer-auto-tls`,
+        `+--peer-${cert} --peer-${key}`,
+      ],
+      [`${securePeer} --peer-auto-tls`, /d-engine certs create/, `${securePeer} ${peerTls}`],
+      [
+        `${tls} --${ca} ${securePeer} ${peerTls} --peer-client-${cert} --peer-client-${key}`,
+        /Give peer-cert-allowed-cn/,
+        "+--peer-cert-allowed-cn n1",
+      ],
+      [`${securePeer} ${peerTls} --join-key-file @/join.key`, /give only one/, `${securePeer} --join-key-file @/join.key`],
+      [
+        "--listen-peer-urls http://0.0.0.0:2380 --join 10.0.0.2:2380",
+        /initial-advertise-peer-urls: others cannot reach a wildcard/,
+        "+--initial-advertise-peer-urls http://10.0.0.1:2380",
+      ],
+      [
+        `--name n1 ${list} --listen-peer-urls http://10.0.0.9:2380`,
+        /listen there, or say initial-advertise-peer-urls=http:..10.0.0.1:2380/,
+        "+--initial-advertise-peer-urls=http://10.0.0.1:2380",
+        `--name n1 ${list} --listen-peer-urls http://10.0.0.1:2380`,
+      ],
+      [
+        `--name n1 ${list} ${peer} --initial-advertise-peer-urls http://10.0.0.9:2380`,
+        /not where initial-cluster says .* make both the same/,
+        `--name n1 ${list} ${peer} --initial-advertise-peer-urls http://10.0.0.1:2380`,
+      ],
+      [`--name n1 ${list}`, /listen-peer-urls is needed/, "+--listen-peer-urls http://10.0.0.1:2380"],
+      [`${list} --listen-peer-urls http://10.0.0.1:2380`, /does not name this member/, "+--name n1"],
+      ["--join 10.0.0.2:2380", /listen-peer-urls/, `+${peer}`],
+      [`${peer} --initial-cluster-state existing`, /neither join nor initial-cluster/, "+--join 10.0.0.2:2380"],
+      ["--data-dir @/etcd", /give it a directory of its own/, "--data-dir @/own"],
+      ["--heartbeat-interval 1000", /election-timeout: .* three times heartbeat-interval/, "+--election-timeout 3000"],
+      ["--audit-omit user=a", /audit-log is needed too/, "+--audit-log stdout"],
+      [
+        "--auth-token jwt,sign-method=ES256",
+        /needs priv-key or pub-key/,
+        "--auth-token jwt,sign-method=ES256,priv-key=@/n1/key.pem",
+      ],
+      ["--oidc-issuer https://login.test", /needs both oidc-issuer and oidc-audience/, "+--oidc-audience a"],
+      [oidc, /oidc-allow-http permits http/, "+--oidc-allow-http"],
+      [
+        `${oidc} --oidc-jwks-file @/join.key --oidc-jwks-url https://k`,
+        /remove oidc-jwks-url/,
+        `${oidc} --oidc-jwks-file @/join.key`,
+      ],
+    ],
+    (line) =>
+      run(["config", "check", ...line.replaceAll("@", directory).split(" ")], {
+        environment: { D_ENGINE_DATA_DIR: `${directory}/data` },
+      }),
+  );
+});
+
+test("the advice of client commands leads to success", async (context) => {
+  const { address, engine } = await startServed(context, { auth: { bcryptCost: 4 } }, { thread: "inline" });
+  for (const value of ["1", "2", "3", "4"]) await engine.put("k", value);
+  await engine.maintenance.compact(3);
+  const environment = { D_ENGINE_ENDPOINTS: address };
+  const root = "--user root:secret";
+  await follow(
+    [
+      ["get", /--all means every key/, "+--all"],
+      ["get  --prefix", /say --all/, "get --all"],
+      ["put n --x", /begin with - after --/, "put n -- --x"],
+      ["stauts", /did you mean status/, "status"],
+      ["get k --nothing", /get --help tells more/, "get --help"],
+      ["history k --limit 1", /--limit 0 shows all/, "history k --limit 0"],
+      ["watch k --rev 2 --count 1", /before revision 3 is gone: begin with that revision/, "watch k --rev 3 --count 1"],
+      [
+        "limit set prefix k",
+        /give --bytes, --keys, --watches or --operations/,
+        ...["bytes", "keys", "watches", "operations"].map((name) => `+--${name} 100000`),
+      ],
+      ["role grant-permission app read other", /role list shows the roles, and role add makes one/, "role add app; role list; +"],
+      ["user grant-role ann app", /user list shows the users, and user add makes one/, "user add ann:secret; user list; +"],
+      ["role revoke-permission app k", /a prefix needs --prefix/, "role grant-permission app read k --prefix; +--prefix"],
+      ["auth enable", /add it first, with d-engine user add root/, "user add root --no-password"],
+      ["auth enable", /give one a password/, "user passwd root --new-user-password secret; +"],
+      ["get k", /log in with --user, or give --token/, `+${root}`],
+      ["get k --password secret", /--password needs --user/, "+--user root"],
+    ],
+    (line) => run(line.trimEnd().split(" "), { environment }),
+  );
+});
+
+test("the advice about TLS, endpoints and missing arguments leads to success", async (context) => {
+  const directory = await withCertificates(context);
+  const [ca, cert, key] = ["ca", "cert", "key"].map((name) => `${directory}/n1/${name}.pem`) as [string, string, string];
+  const engine = await Engine.open({ dataDir: `${directory}/data`, thread: "inline", unsafeNoFsync: true });
+  context.after(() => engine.close());
+  const tls = { ca, cert, key, requireClientCert: true };
+  const server = await serve(engine, { listen: "127.0.0.1:0", advertise: [], frontEnds: 1, tls });
+  context.after(() => server.close({ timeoutMs: 0 }));
+  await engine.put("perf/a", "1");
+  const environment = { D_ENGINE_ENDPOINTS: `https://${server.addresses[0]}` };
+  const execute = (line: string): Promise<Ran> => run(line.replaceAll("@", directory).split(" "), { environment });
+  const client = "--cacert @/app/ca.pem --cert @/app/cert.pem --key @/app/key.pem";
+  assert.match((await execute(`check perf --prefix perf/ ${client}`)).stderr, /choose another with --prefix/);
+  // Its exit status depends on the speed of the machine.
+  assert.match((await execute(`check perf --prefix other/ --seconds 1 --clients 1 ${client}`)).stdout, /writes per second/);
+  await follow(
+    [
+      ["status", /--cacert says who signs/, `+${client}`],
+      ["status --cacert @/app/ca.pem", /\(--cert, --key\)/, `status ${client}`],
+      [
+        `endpoint health --cluster ${client}`,
+        /name the servers with --endpoints/,
+        `endpoint health ${client} --endpoints ${environment.D_ENGINE_ENDPOINTS}`,
+      ],
+      ["certs create app --dir @", /renew it/, "certs renew --all --dir @"],
+      ["certs authority use --dir @", /add one first/, "certs authority add --dir @"],
+      ["certs authority add --dir @", /use or drop one/, "certs authority use --dir @; certs authority drop --dir @"],
+    ],
+    execute,
+  );
+  await server.close({ timeoutMs: 0 });
+  await engine.close();
+  await follow(
+    [
+      ["recover", /--from-survivor is missing, or --inspect/, "+--inspect @/data"],
+      ["recover --from-survivor @/data", /say --yes/, "+--yes"],
+    ],
+    execute,
+  );
+});
+
+test("--allowed-hosts and --allowed-origins admit the requests that their errors name", async (context) => {
+  for (const [flag, headers] of [
+    ["--allowed-hosts", { host: "store.example.com" }],
+    ["--allowed-origins", { origin: "https://app.example.com" }],
+  ] as const) {
+    const responseWith = async (flags: readonly string[]): Promise<string> => {
+      const { serve: options } = nodeConfig(loadConfig(parseCommandLine(configCheck.spec, flags), {}).config);
+      const { address } = await startServed(context, { http: options.http }, { thread: "inline" });
+      const response = await new Promise<IncomingMessage>((resolve) =>
+        request(`http://${address}/kv/k`, { method: "PUT", headers }, resolve).end(),
+      );
+      return `${response.statusCode} ${(await response.toArray()).join("")}`;
+    };
+    assert.match(await responseWith([]), new RegExp(`^4.*${flag}`));
+    assert.match(await responseWith([flag, Object.values(headers)[0]!]), /^2/);
+  }
+});

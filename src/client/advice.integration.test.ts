@@ -1,0 +1,180 @@
+/**
+ * Follows the advice in the API's errors: each case makes a mistake, checks the message, does what
+ * it says, and expects success. cli/advice.integration.test.ts does so for the CLI.
+ *
+ * Advice that needs more is followed beside its subject: finishUpgrade() in writes.level and
+ * upgrade, cluster.repair() in data-check, a lost address in node.cluster, a foreign schedule record
+ * in schedule, bundlers in next and toolchains, and the body limit of a proxy in connect.proxies.
+ */
+import assert from "node:assert/strict";
+import { rmSync } from "node:fs";
+import { test } from "node:test";
+import { z } from "zod";
+import { temporaryDirectory } from "../cli/test/processes.ts";
+import { freeAddresses } from "../host/node-free-ports.ts";
+import { until } from "../host/test/until.ts";
+import { connect, Engine, type EngineOptions } from "../index.ts";
+import { RaftNode, type RaftNodeOptions } from "../raft.ts";
+import { serve, type ServeOptions } from "../server/index.ts";
+import { MEMBER_TLS } from "../transport/test/certificates.ts";
+
+const QUICK = { thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 } as const;
+const JOIN_KEY = "0123456789abcdef".repeat(4);
+
+/** Each remedy is merged into the mistake. */
+async function follow<T extends object>(
+  open: (options: T) => Promise<{ close(): Promise<void> }>,
+  mistake: T,
+  advice: RegExp,
+  ...remedies: Partial<T>[]
+): Promise<void> {
+  await assert.rejects(open(mistake), advice);
+  for (const remedy of remedies) await (await open({ ...mistake, ...remedy })).close();
+}
+
+test("the advice of Engine.open() about its options leads to an open engine", async () => {
+  const listen = (await freeAddresses(["a"]))["a"]!;
+  const open = (options: Partial<EngineOptions>): Promise<Engine> => Engine.open({ dataDir: "memory:", ...QUICK, ...options });
+  const wide = { listen: listen.replace("127.0.0.1", "0.0.0.0"), advertise: listen };
+  const check = (...given: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
+    follow(open, ...given);
+  await check(
+    { peer: wide },
+    /needs tls, a joinKey, or insecure: true/,
+    ...[{ tls: MEMBER_TLS }, { joinKey: JOIN_KEY }, { insecure: true } as const].map((more) => ({ peer: { ...wide, ...more } })),
+  );
+  await check({ peer: { listen: wide.listen, insecure: true } }, /peer.advertise.*say where/, {
+    peer: { ...wide, insecure: true },
+  });
+  const blind = { listen, tls: { ...MEMBER_TLS, rejectUnauthorized: false } };
+  await check({ peer: blind }, /needs insecure: true/, { peer: { ...blind, insecure: true } });
+  await check({ peer: { listen, tls: MEMBER_TLS, joinKey: JOIN_KEY } }, /give only one/, { peer: { listen, joinKey: JOIN_KEY } });
+  await check({ peer: { listen, joinKey: "short" } }, /openssl rand -hex 32/, { peer: { listen, joinKey: `${JOIN_KEY}\n` } });
+  await check({ heartbeatMs: 1_000 }, /at least three times heartbeatMs/, { electionTimeoutMs: 3_000 });
+});
+
+test("the advice of Engine.open() about bootstrapping and data directories leads to an open engine", async (context) => {
+  const directory = temporaryDirectory(context);
+  const { a, b, c } = (await freeAddresses(["a", "b", "c"])) as Record<"a" | "b" | "c", string>;
+  let count = 0;
+  const open = (options: Partial<EngineOptions>): Promise<Engine> =>
+    Engine.open({ dataDir: `${directory}/${count++}`, ...QUICK, ...options });
+  const check = (...given: [Partial<EngineOptions>, RegExp, ...Partial<EngineOptions>[]]): Promise<void> =>
+    follow(open, ...given);
+  const [bootstrap, peer] = [{ a, b }, { listen: a }];
+  await check({ join: [b] }, /needs peer.listen/, { peer });
+  await check({ bootstrap, name: "a" }, /needs peer.listen/, { peer });
+  await check({ bootstrap, peer }, /name says which of a, b/, { name: "a" });
+  await check(
+    { bootstrap, name: "a", peer: { listen: c } },
+    /listen there, or say peer.advertise.*leave bootstrap out/,
+    { peer },
+    { peer: { listen: c, advertise: a } },
+    { bootstrap: undefined },
+  );
+  await check({ peer, ifWiped: "replace" }, /`join`.*start once without ifWiped/, { join: [b] }, { ifWiped: undefined });
+  const dataDir = `${directory}/kept`;
+  await (await open({ dataDir, name: "a" })).close();
+  await check(
+    { dataDir, name: "b" },
+    /under its own name, or give b a directory/,
+    { name: "a" },
+    { dataDir: `${directory}/own` },
+  );
+  const unformed = { dataDir: `${directory}/unformed`, name: "a", peer };
+  await (await open({ ...unformed, bootstrap })).close();
+  await assert.rejects(open({ ...unformed, bootstrap: { a } }), /empty the directory/);
+  rmSync(unformed.dataDir, { recursive: true });
+  await using alone = await open({ ...unformed, bootstrap: { a } });
+  await alone.put("k", "v");
+});
+
+test("a node that joins under the name of a wiped member is told of ifWiped, and that admits it", async (context) => {
+  const directory = temporaryDirectory(context);
+  const bootstrap = await freeAddresses(["a", "b", "c"]);
+  const open = async (name: string, more: Partial<EngineOptions>): Promise<Engine> => {
+    const engine = await Engine.open({
+      dataDir: `${directory}/${name}`,
+      name,
+      peer: { listen: bootstrap[name]! },
+      ...QUICK,
+      ...more,
+    });
+    context.after(() => engine.close());
+    return engine;
+  };
+  const members = await Promise.all(["a", "b", "c"].map((name) => open(name, { bootstrap })));
+  await Promise.all(members.map((engine) => engine.waitReady()));
+  await members[2]!.close();
+  rmSync(`${directory}/c`, { recursive: true });
+  let logged = "";
+  const join = [bootstrap["a"]!];
+  const rejected = await open("c", { join, log: (record) => void (logged += JSON.stringify(record)) });
+  await until(() => /if its disk is gone, say ifWiped/.test(logged), 60_000);
+  await rejected.close();
+  const replacement = await open("c", { join, ifWiped: "replace" });
+  await replacement.put("k", "v");
+  await Promise.all([...members, replacement].map((engine) => engine.close()));
+});
+
+test("the advice of serve(), connect() and RaftNode.open() leads to success", async () => {
+  await using engine = await Engine.open({ dataDir: "memory:", ...QUICK });
+  const { ca, cert, key } = MEMBER_TLS as Record<"ca" | "cert" | "key", string>;
+  const check = (...given: [ServeOptions, RegExp, ...ServeOptions[]]): Promise<void> =>
+    follow<ServeOptions>((options) => serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, ...options }), ...given);
+  await check({ listen: "0.0.0.0:0" }, /needs tls or insecure: true/, { tls: { cert, key } }, { insecure: true });
+  await check({ tls: { cert, key, requireClientCert: true } }, /tls.ca: requireClientCert needs it/, {
+    tls: { ca, cert, key, requireClientCert: true },
+  });
+  await check({ tls: { ca, cert, key, certNames: ["a"] } }, /requireClientCert: it must be true/, {
+    tls: { ca, cert, key, certNames: ["a"], requireClientCert: true },
+  });
+
+  await using server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+  await assert.rejects(connect(server.addresses as never), /write \{ endpoints: \[...\] \}/);
+  const options = { endpoints: [`http://ann:secret@${server.addresses[0]}`], connectTimeoutMs: 30_000 };
+  await assert.rejects(connect(options), /give them in an option/);
+  await (await connect({ ...options, endpoints: server.addresses, auth: { username: "ann", password: "secret" } })).close();
+
+  const none = new Uint8Array(0);
+  const stateMachine: RaftNodeOptions["stateMachine"] = () => ({
+    apply: (commands) => commands.map(() => none),
+    read: () => none,
+    snapshot: () => [none],
+    restore: async () => {},
+  });
+  await follow<RaftNodeOptions>(
+    (given) => RaftNode.open(given),
+    { dataDir: "memory:", stateMachine } as never,
+    /use thread: "inline"/,
+    { thread: "inline" },
+  );
+});
+
+test("the advice of calls leads to success", async () => {
+  const [large, many] = ["x".repeat(2 << 20), { success: Array.from({ length: 200 }, (_, i) => ({ put: `k${i}`, value: "" })) }];
+  await using strict = await Engine.open({ dataDir: "memory:", ...QUICK, limits: { txnOpsMax: 128 } });
+  await assert.rejects(strict.put("k", large), /limits.requestBytesMax/);
+  await assert.rejects(strict.txn(many), /limits.txnOpsMax/);
+  await using engine = await Engine.open({ dataDir: "memory:", ...QUICK, limits: { requestBytesMax: 3 << 20, txnOpsMax: 200 } });
+  await engine.txn(many);
+  for (let i = 0; i < 33; i++) await engine.put(`large/${i}`, large);
+  await assert.rejects(engine.range({ prefix: "large/" }), /set a limit, or use scan\(\)/);
+  assert.equal((await engine.range({ prefix: "large/" }, { limit: 2 })).kvs.length, 2);
+  let scanned = 0;
+  for await (const _ of engine.scan({ prefix: "large/" })) scanned++;
+  assert.equal(scanned, 33);
+
+  await assert.rejects(engine.count({} as never), /everything is \{ all: true \}/);
+  await assert.rejects(engine.count({ start: "a", end: undefined } as never), /leave it out/);
+  assert.equal(await engine.count({ all: true }), await engine.count({ start: "a" }));
+
+  await engine.put("lists/a", JSON.stringify([{ n: 1, newer: true }]));
+  const [stripping, keeping] = [z.object({ n: z.number() }), z.looseObject({ n: z.number() })].map((item) =>
+    engine.collection("lists", { schema: z.array(item) }),
+  );
+  const increment = (list: { n: number }[] | undefined): { n: number }[] => list!.map((item) => ({ ...item, n: item.n + 1 }));
+  await assert.rejects(stripping!.update("a", increment), /keep unknown fields, or replace the whole document with put/);
+  await keeping!.update("a", increment);
+  await stripping!.put("a", [{ n: 3 }]);
+});
