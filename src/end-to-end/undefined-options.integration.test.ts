@@ -39,7 +39,7 @@ import {
 } from "d-engine";
 import { z } from "zod";
 import { connect, type ConnectAuthOptions, type ConnectOptions, type ConnectTlsOptions } from "d-engine/client";
-import { RaftNode, type RaftNodeOptions } from "d-engine/raft";
+import { RaftNode, type QueryOptions, type RaftNodeOptions } from "d-engine/raft";
 import {
   serve,
   type AuthOptions,
@@ -300,6 +300,8 @@ test("certificates ignore undefined options", async () => {
 test("the other entries ignore undefined options", async () => {
   const machine = { apply: () => [], read: () => new Uint8Array(), snapshot: () => [], restore: () => Promise.resolve() };
   const raft = await RaftNode.open({ ...node, thread: "inline", dataDir: "memory:", stateMachine: () => machine });
+  const query: Undefined<QueryOptions> = { ...call, consistency: undefined, stalenessMsMax: undefined };
+  await raft.read(new Uint8Array(), query);
   await raft.close();
   await inDirectory(async (directory) => {
     const disk: Undefined<DiskStorageOptions> = {

@@ -168,3 +168,21 @@ test("over real links all members apply the same commands, even if a machine cha
     await cluster.end();
   }
 });
+
+test("after a restart without a quorum, only a query that accepts any staleness is served", async (context) => {
+  const cluster = await LocalCluster.create(["n1", "n2"]);
+  context.after(() => cluster.end());
+  const { bootstrap } = cluster;
+  const start = async (name: string): Promise<LocalRaftNode> => {
+    const peers = { name, bootstrap, peer: { listen: bootstrap[name]! }, electionTimeoutMs: 300, heartbeatMs: 30 };
+    const { node } = await open(`stale ${name}`, {}, 4 << 10, peers);
+    context.after(() => node.close());
+    return node;
+  };
+  const nodes = await Promise.all(["n1", "n2"].map(start));
+  await nodes[0]!.propose(bytes("x"), { timeoutMs: 30_000 });
+  await Promise.all(nodes.map((node) => node.close()));
+  const alone = await start("n1");
+  await assert.rejects(alone.read(bytes("count"), { consistency: "eventual", timeoutMs: 50 }), /has not caught up/);
+  await alone.read(bytes("count"), { consistency: "eventual", stalenessMsMax: Infinity });
+});
