@@ -93,6 +93,23 @@ test("after unref(), calls in flight keep the process alive, and watches, leases
   assert.deepEqual([await program.ended, program.stdout, program.stderr], [0, "watching\ndone\n", ""]);
 });
 
+test("after unref(), a pending watch.ready() or campaign() keeps the process alive", async (context) => {
+  const { address, engine } = await startServed(context, {}, INLINE);
+  const leadership = await engine.election("e").campaign({ ttlMs: 600_000 });
+  const script = `
+    const { connect } = await import(${JSON.stringify(new URL("./index.js", import.meta.url).href)});
+    const client = (await connect({ endpoints: [${JSON.stringify(address)}], ...${JSON.stringify({ ...PATIENT, ...INLINE })} })).unref();
+    await client.namespace("app/").watch("k").ready();
+    // This timer fires only if something else keeps the process alive.
+    setTimeout(() => console.log("waiting"), 500).unref();
+    await client.election("e").campaign({ ttlMs: 600_000 });
+    console.log("elected");`;
+  const program = new Program(context, ["--input-type=module", "--eval", script], { command: [process.execPath] });
+  await program.said(/waiting/);
+  await leadership.resign();
+  assert.deepEqual([await program.ended, program.stdout, program.stderr], [0, "waiting\nelected\n", ""]);
+});
+
 test("connect() can dial every URL that the server advertises", async (context) => {
   const { address, engine } = await startServed(context, {}, INLINE);
   await connected(context, `HTTP://${address}/v3/`);

@@ -66,6 +66,8 @@ class RemotePort implements NodePort, RouterListener {
   #problem: EngineError | undefined;
   #isLate = false;
   #isRef = true;
+  /** Pending calls that wait on a watch, and so have no request in flight in the router. */
+  #waitingCalls = 0;
   #isClosing = false;
   #isEnded = false;
 
@@ -126,8 +128,20 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   #updateKeepAlive(): void {
-    this.#host.keepAlive?.(!this.#isEnded && (this.#isRef || this.#isClosing || this.#router.isAwaited));
+    const isBusy = this.#isClosing || this.#waitingCalls > 0 || this.#router.isAwaited;
+    this.#host.keepAlive?.(!this.#isEnded && (this.#isRef || isBusy));
   }
+
+  readonly #keepAliveFor = <T>(pending: Promise<T>): Promise<T> => {
+    const count = (change: number): void => {
+      this.#waitingCalls += change;
+      this.#updateKeepAlive();
+    };
+    const onSettled = (): void => count(-1);
+    count(1);
+    pending.then(onSettled, onSettled);
+    return pending;
+  };
 
   onLink(link: MemberLink, isRestored: boolean): void {
     const engine = (this.#engine ??= this.#open(link));
@@ -173,7 +187,11 @@ class RemotePort implements NodePort, RouterListener {
       compareAndSwap: engine.compareAndSwap.bind(engine),
       increment: engine.increment.bind(engine),
       txn: engine.txn.bind(engine),
-      watch: engine.watch.bind(engine),
+      watch: (target, options) => {
+        const watch = engine.watch(target, options);
+        const ready = watch.ready.bind(watch);
+        return Object.assign(watch, { ready: () => this.#keepAliveFor(ready()) });
+      },
       members: engine.members.bind(engine),
       watchMembers: engine.watchMembers.bind(engine),
       lease: async (options) => {
@@ -196,6 +214,7 @@ class RemotePort implements NodePort, RouterListener {
       timeoutMs: this.#settings.timeoutMs,
       closeTimeoutMs: CLOSE_TIMEOUT_MS,
       clusterId: () => this.#router.clusterId,
+      keepAliveFor: (pending) => void this.#keepAliveFor(pending),
     });
     return client as RemoteClient;
   }

@@ -17,6 +17,8 @@ export interface RecipeHost {
   readonly closeTimeoutMs: number;
   /** Returns the id of the cluster, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
+  /** Keeps the process alive until the promise settles, even after unref(). */
+  keepAliveFor?(pending: Promise<unknown>): void;
 }
 
 /** Something that ends with the client that made it. */

@@ -83,7 +83,9 @@ export async function acquire(
   const forget = (): void => scope.forget(owned);
   scope.own(owned);
   try {
-    holder = await acquisition.run();
+    const acquiring = acquisition.run();
+    scope.host.keepAliveFor?.(acquiring);
+    holder = await acquiring;
     return holder;
   } finally {
     if (holder === undefined) acquisition.leave().then(forget, forget);
