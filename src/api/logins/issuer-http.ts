@@ -95,6 +95,11 @@ async function get(url: URL, { ca, proxy: variables, bearerToken, signal }: Fetc
     const createConnection = (): Socket => connectTls({ socket, ca, host, ...(isIP(host) === 0 ? { servername: host } : {}) });
     request = send(url, { headers, signal, createConnection }).once("close", () => socket.destroy());
   }
+  // Without this listener, status 101 closes the request with neither a response nor an error, even after an abort.
+  request.once("upgrade", (_, socket: Socket) => {
+    socket.destroy();
+    request.emit("error", new Error("HTTP status 101"));
+  });
   return ((await once(request, "response")) as [IncomingMessage])[0];
 }
 

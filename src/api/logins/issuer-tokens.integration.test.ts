@@ -23,6 +23,7 @@ import { EngineError, type LogRecord } from "../../index.ts";
 import { CERTIFICATE, KEY } from "../../rpc/test/certificate.ts";
 import { startServed } from "../../server/test/wire.ts";
 import { ManualClock } from "../../transport/test/manual-clock.ts";
+import { TOKEN_LENGTH_MAX } from "../refused-logins.ts";
 import { IssuerTokens } from "./issuer-tokens.ts";
 import { resolveLoginOptions, type OidcOptions } from "./login-options.ts";
 import { Signatures } from "./signatures.ts";
@@ -97,6 +98,8 @@ test("a claim may list the roles, and root counts only where a setting says so",
   const { client } = await startWithAccounts(t, { oidc: withRoles });
   assert.equal(await readWith(client, await as(["unknown", 7, "readers"])), "ok");
   assert.equal(await readWith(client, await as("readers")), "ok");
+  assert.equal(await readWith(client, await as({ readers: true })), "ok");
+  for (const denial of [false, "false", null, 0]) assert.equal(await readWith(client, await as({ readers: denial })), DENIED);
   assert.equal(await readWith(client, await as(undefined)), DENIED, "the account of the same name does not count");
   assert.equal(await readWith(client, await as("readers", { email_verified: false })), BAD_TOKEN);
   assert.equal(await readWith(client, await as("root")), DENIED);
@@ -151,6 +154,7 @@ test("new keys of the issuer are found, withdrawn keys end, and the last keys ou
     [(_, response) => response.writeHead(302, { location: "/" }).end(), /more than 5 redirects/],
     [(_, response) => response.writeHead(302, { location: "http://127.0.0.1:1/" }).end(), /does not use https/],
     [(_, response) => response.writeHead(503).end(), /GET https:.*realm.keys: HTTP status 503/],
+    [(_, response) => response.writeHead(101, { connection: "upgrade", upgrade: "h2c" }).end(), /HTTP status 101/],
     [(_, response) => response.end("<html>"), /not JSON/],
     [(_, response) => response.end("null"), /list of at most 100 keys/],
     [(request) => request.destroy(), /hang up/],
@@ -196,6 +200,8 @@ test("the log gives the reason for each rejected token, and forged tokens cannot
   };
   await expectReason(await sign({ iss: "https://other.test" }), /its issuer is "https:..other.test", not "https:..127/);
   await expectReason(await sign({}, "two"), /no key .* \(kid "two", alg "ES256"\)/);
+  await expectReason("an.opaque.access.token", /not a signed JWT/);
+  await expectReason("a.b.".padEnd(TOKEN_LENGTH_MAX + 1, "c"), /more than 15360 characters/);
   for (let i = 0; i < 40; i++) await readWith(client, await sign({ iss: `https://${i}.test` }));
   assert.ok(reasons.length <= 32);
   await expectReason(await sign({ aud: "account" }), /its audience is "account", not "store"/);

@@ -62,6 +62,11 @@ export class IssuerTokens {
       this.#rejection("unverified", asker, `its issuer is ${shown(issuer)}, not ${shown(this.#options.issuer)}`);
   }
 
+  /** Logs a token that has the form of neither a JWT nor a simple token, and returns the error. */
+  rejectMalformed(reason: string, source: string): Error {
+    return this.#rejection("unverified", { source }, reason);
+  }
+
   /** Rejects with UNAUTHENTICATED if the token is invalid, and with UNAVAILABLE if the key set is unavailable. */
   async verify(token: string, asker: Asker): Promise<KnownToken> {
     const known = this.#keys.current;
@@ -179,8 +184,14 @@ async function issuerOf(token: string): Promise<unknown> {
 
 /** Roles are one name, a list of names, or the keys of an object (Zitadel). */
 function rolesIn(claim: unknown): readonly string[] {
-  const names: unknown[] = Array.isArray(claim) ? claim : isObject(claim) ? Object.keys(claim) : [claim];
+  // { "admin": false } denies the role.
+  const names: unknown[] =
+    isObject(claim) && !Array.isArray(claim) ? Object.keys(claim).filter((role) => isGrant(claim[role])) : [claim].flat();
   return [...new Set(names.filter(isAccountName))];
+}
+
+function isGrant(value: unknown): boolean {
+  return value === true || isObject(value);
 }
 
 /** Follows a dotted path. A step may contain dots itself, as "kubernetes.io" and URLs do, so longer steps are tried first. */

@@ -20,7 +20,7 @@ import { PasswordChecks } from "./password-checks.ts";
 import { SharedWork } from "./shared-work.ts";
 import { Signatures } from "./signatures.ts";
 import { SignedTokens } from "./signed-tokens.ts";
-import { SimpleTokens } from "./simple-tokens.ts";
+import { isSimpleToken, SimpleTokens } from "./simple-tokens.ts";
 import { badToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
 
 /** A login says who makes a call. */
@@ -41,6 +41,7 @@ type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
 
 const NOBODY: Login = { caller: ANONYMOUS, endsAtMs: Infinity };
 const BEARER = "Bearer ";
+const JWT_FORM = /^[\w-]+\.[\w-]+\.[\w-]*$/;
 /** This is enough for about 20,000 tokens that are signed with RSA. Others are verified again. */
 const KNOWN_BYTES_MAX = 16 << 20;
 const IGNORED_BYTES_MAX = 1 << 20;
@@ -183,11 +184,13 @@ export class Logins {
 
   async #learn(header: string, call: CallContext): Promise<Login> {
     this.#known.delete(header);
-    if (header.length > TOKEN_LENGTH_MAX) throw badToken("it is too long");
+    const malformed = (reason: string): Error => this.#issuer?.rejectMalformed(reason, call.peer.address) ?? badToken(reason);
+    if (header.length > TOKEN_LENGTH_MAX) throw malformed(`it has more than ${TOKEN_LENGTH_MAX} characters`);
     const text = header.startsWith(BEARER) ? header.slice(BEARER.length) : header;
     const verify = async (signal: AbortSignal): Promise<KnownToken> => {
       // Some decoders of base64 skip blanks, and etcd does not.
-      if (!/^[\w.-]+$/.test(text)) throw badToken("it does not have the form of a token");
+      if (!JWT_FORM.test(text) && !isSimpleToken(text))
+        throw malformed("it is not a signed JWT: opaque and encrypted tokens are not supported");
       const asker = { source: call.peer.address, signal };
       if ((await this.#issuer?.isClaimedBy(text)) === true) return this.#issuer!.verify(text, asker);
       return this.#own.verify(text, asker).catch(async (error: unknown) => {

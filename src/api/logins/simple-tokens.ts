@@ -15,6 +15,10 @@ import { badToken, type KnownToken, type OwnTokens } from "./tokens.ts";
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LETTER_COUNT = 16;
 const FORM = /^[a-zA-Z]{16}\.\d{1,20}$/;
+
+export function isSimpleToken(text: string): boolean {
+  return FORM.test(text);
+}
 /**
  * Etcd looks for idle tokens once a second. So its tokens outlive their time by a part of a
  * second.
@@ -61,7 +65,7 @@ export class SimpleTokens implements OwnTokens {
   }
 
   async verify(text: string): Promise<KnownToken> {
-    if (!FORM.test(text)) throw badToken("it does not have the form of a token");
+    if (!isSimpleToken(text)) throw badToken("it does not have the form of a token");
     const digest = digestOf(text.slice(0, LETTER_COUNT));
     // This member may not yet have applied the entry that has announced the token.
     if (!this.#isAlive(this.#tokens.get(digest))) await this.#gate.catchUp();
