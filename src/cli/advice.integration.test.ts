@@ -163,6 +163,16 @@ test("the advice of client commands leads to success", async (context) => {
   );
 });
 
+test("locks finds a lock beyond its limit of keys when it is given the prefix that it asks for", async (context) => {
+  const { address, engine } = await startServed(context, {}, { thread: "inline", timeoutMs: 60_000 });
+  for (let i = 0; i < 1_000; i++)
+    await engine.txn({ success: Array.from({ length: 100 }, (_, j) => ({ put: `a${i * 100 + j}`, value: "" })) });
+  await engine.lock("jobs/mail", { ttlMs: 600_000 });
+  await follow([["locks", /give a PREFIX/, "+jobs/"]], (line) =>
+    run([...line.split(" "), "--timeout", "60s"], { environment: { D_ENGINE_ENDPOINTS: address } }),
+  );
+});
+
 test("the advice about TLS, endpoints and missing arguments leads to success", async (context) => {
   const directory = await withCertificates(context);
   const [ca, cert, key] = ["ca", "cert", "key"].map((name) => `${directory}/n1/${name}.pem`) as [string, string, string];

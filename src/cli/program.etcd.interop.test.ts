@@ -28,6 +28,7 @@ test(
     await says(["get", "a"], "a\n1\n");
     await says(["get", "--all"], "a\n1\n");
     await says(["txn"], "SUCCESS\n\nOK\n", { stdin: 'value("a") = "1"\n\nput a 2\n' });
+    assert.match((await ask(["history", "a"])).stderr, /try watch KEY --rev REVISION/);
     await says(["watch", "a", "--rev", "2", "--count", "2"], "PUT\na\n1\nPUT\na\n2\n");
     await says(["lease", "grant", "60", "--id", "abc"], "0000000000000abc\n");
     await says(["lease", "keep-alive", "abc", "--once"], "renewed for 60 seconds\n");

@@ -16,6 +16,7 @@ import { until } from "../host/test/until.ts";
 import { connect, Engine, type EngineOptions } from "../index.ts";
 import { RaftNode, type RaftNodeOptions } from "../raft.ts";
 import { serve, type ServeOptions } from "../server/index.ts";
+import { bytes, startServed } from "../server/test/wire.ts";
 import { MEMBER_TLS } from "../transport/test/certificates.ts";
 
 const QUICK = { thread: "inline", unsafeNoFsync: true, timeoutMs: 60_000 } as const;
@@ -87,6 +88,42 @@ test("the advice of Engine.open() about bootstrapping and data directories leads
   rmSync(unformed.dataDir, { recursive: true });
   await using alone = await open({ ...unformed, bootstrap: { a } });
   await alone.put("k", "v");
+});
+
+test("the advice about the directory of another cluster leads to an open engine", async (context) => {
+  const directory = temporaryDirectory(context);
+  const { a, b, c } = (await freeAddresses(["a", "b", "c"])) as Record<"a" | "b" | "c", string>;
+  const open = (options: Partial<EngineOptions>): Promise<Engine> =>
+    Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: a }, bootstrap: { a, b }, ...QUICK, ...options });
+  await using _other = await open({ dataDir: `${directory}/b`, name: "b", peer: { listen: b } });
+  await using first = await open({});
+  await first.put("k", "v");
+  await first.close();
+  await follow<Partial<EngineOptions>>(
+    open,
+    { bootstrap: { a, c } },
+    /another cluster.*its own list or with none, or choose another directory/,
+    { bootstrap: { a, b } },
+    { bootstrap: undefined },
+    { dataDir: `${directory}/new` },
+  );
+});
+
+test("a transaction whose response is too large succeeds with a limit, and its range with RangeStream", async (context) => {
+  const { client, engine } = await startServed(context, {}, QUICK);
+  await engine.put("a", "small");
+  await engine.put("b", new Uint8Array(1 << 20));
+  const range = { key: bytes("a"), range_end: bytes("c") };
+  const txn = (limit: number) =>
+    client.call("etcdserverpb.KV", "Txn", {
+      success: Array.from({ length: 65 }, () => ({ request_range: { ...range, limit } })),
+    });
+  await assert.rejects(txn(0), /set a limit, or use RangeStream/);
+  assert.equal((await txn(1)).responses.length, 65);
+  let streamed = 0;
+  for await (const part of client.serverStream("etcdserverpb.KV", "RangeStream", range))
+    streamed += part.range_response!.kvs.length;
+  assert.equal(streamed, 2);
 });
 
 test("a node that joins under the name of a wiped member is told of ifWiped, and that admits it", async (context) => {

@@ -182,10 +182,15 @@ test("a directory with key-value data cannot be opened as a user's state machine
   const stateMachine = { module };
   const node = await openRaftNode({ dataDir: machine, stateMachine });
   await node.close();
-  await assert.rejects(openEngine({ dataDir: machine }), { code: "INCOMPATIBLE" });
+  await assert.rejects(openEngine({ dataDir: machine }), { code: "INCOMPATIBLE", message: /\(d-engine.raft\): open it as that/ });
   const engine = await openEngine({ dataDir: data });
   await engine.close();
-  await assert.rejects(openRaftNode({ dataDir: data, stateMachine }), { code: "INCOMPATIBLE" });
+  await assert.rejects(openRaftNode({ dataDir: data, stateMachine }), {
+    code: "INCOMPATIBLE",
+    message: /\(Engine.open\): open it as that/,
+  });
+  await (await openEngine({ dataDir: data })).close();
+  await (await openRaftNode({ dataDir: machine, stateMachine })).close();
 });
 
 test("a machine's close is called once, when its node is closed", async () => {

@@ -255,8 +255,13 @@ test(
       await n3.close();
       await assert.rejects(
         n3.start(PRESENT),
-        new RegExp(`level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}`),
+        new RegExp(
+          `level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}: use that version`,
+        ),
       );
+      await n3.start(next);
+      assert.deepEqual(await n3.ask({ kind: "values" }), await n1.ask({ kind: "values" }));
+      await n3.close();
       // Its directory as it was before the upgrade does not know of the level. But the others do.
       renameSync(directory, `${directory}-after`);
       renameSync(`${directory}-before`, directory);

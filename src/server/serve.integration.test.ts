@@ -182,6 +182,22 @@ void test("If Node.js forbids the network, serve() rejects and the process keeps
   assert.deepEqual([stdout, code], ["INVALID_ARGUMENT\n".repeat(4), 0], stderr);
 });
 
+void test("The error about a forbidden network names --allow-net, which lets serve() listen", { skip: NO_PERMISSION }, () => {
+  const application = `
+    import { Engine } from ${JSON.stringify(new URL("../index.js", import.meta.url).href)};
+    import { serve } from ${JSON.stringify(new URL("serve.js", import.meta.url).href)};
+    const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+    console.log(await serve(engine, { listen: "127.0.0.1:0" }).then((server) => server.close().then(() => "served"), String));
+    await engine.close();
+  `;
+  const outputWith = (...flags: string[]): string =>
+    spawnSync(process.execPath, ["--permission", "--allow-fs-read=*", ...flags, "--input-type=module", "-e", application], {
+      encoding: "utf8",
+    }).stdout;
+  assert.match(outputWith(), /start Node.js with --allow-net/);
+  assert.equal(outputWith("--allow-net"), "served\n");
+});
+
 const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "there is no openssl on this machine";
 
 void test(

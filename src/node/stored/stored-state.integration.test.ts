@@ -141,7 +141,10 @@ test("one kind of store can replace another, in either direction, and nothing is
       // Only a module can read the store that it has written.
       const isUnreadable = readdirSyncOrNone(dataDir).some((name) => name.startsWith("module-")) && typeof store !== "object";
       if (isUnreadable) {
-        await assert.rejects(openSmall(dataDir, { store }), { code: "INCOMPATIBLE" });
+        await assert.rejects(openSmall(dataDir, { store }), { code: "INCOMPATIBLE", message: /open with that module/ });
+        const advised = await openSmall(dataDir, { store: module });
+        assert.equal((await advised.get("last"))?.text(), String(at - 1));
+        await advised.close();
         rmSync(dataDir, { recursive: true });
         continue;
       }
