@@ -31,6 +31,7 @@ java        mvn     $server_peers/java
 h2spec      go
 etcd-3.6    go
 etcd-tests  go      $server_peers/etcd
+robustness  go      $root/src/end-to-end/robustness/driver
 kubernetes  go      $server_peers/kubernetes
 rust        cargo   $server_peers/rust
 chromium    apt-get
@@ -99,6 +100,11 @@ install_etcd-tests() {
   go -C module test -mod=mod -vet=off -c -tags e2e -o common/auth-tests ./common
   go -C module test -mod=mod -vet=off -c -o e2e/auth-tests ./e2e
   provide "ETCD_AUTH_TESTS=$PWD/module"
+}
+
+install_robustness() {
+  go -C "$1" build -o "$PWD/driver" .
+  provide "ETCD_ROBUSTNESS=$PWD/driver"
 }
 
 install_kubernetes() {

@@ -103,6 +103,11 @@ export class Faults {
     this.#running = Promise.all([this.#again(this.#processes), this.#again(this.#links), this.#again(this.#changes)]);
   }
 
+  /** Injects one process or link fault for `ms`. Resolves with false if it could not begin. */
+  inject(kind: string, ms: number): Promise<boolean> {
+    return (this.#processes[kind] ?? this.#links[kind])!(this.#random, ms);
+  }
+
   /** Resolves when no fault is left. */
   async end(): Promise<void> {
     this.#isOver = true;

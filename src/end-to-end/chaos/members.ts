@@ -25,6 +25,8 @@ interface Surroundings {
   readonly network: ChaosNetwork;
   readonly names: readonly string[];
   readonly founders: readonly string[];
+  /** Keeps the default log size, so that a short run discards no entry. */
+  readonly keepsLog?: boolean;
   readonly note: (text: string) => void;
   readonly onTold: (told: Told) => void;
   readonly onFinding: (finding: string) => void;
@@ -102,7 +104,7 @@ export class ChaosMember {
         workerUrl: new URL("../faulty/worker.js", import.meta.url),
       },
       listen: this.clientAddress,
-      faulty: { routes: place.routes, logBytes: LOG_BYTES },
+      faulty: { routes: place.routes, logBytes: this.#all.keepsLog === true ? 0 : LOG_BYTES },
       logFile: `${this.dataDir}.log`,
     };
     const node = new NodeProcess<MemberOrder>(this.name, {
