@@ -68,8 +68,9 @@ ${block(overview())}
 ${commands.map(({ spec }) => `## ${spec.name}\n\n${block(helpOf(spec))}`).join("\n")}
 ## etcd's settings
 
-\`serve\` accepts every flag of etcd 3.4 to 3.7, also as a variable of the environment and as a key of a file. So whatever starts etcd also starts this server. The
-flags that do something are listed under [serve](#serve). Some have another name here:
+\`serve\` knows every flag of etcd 3.4 to 3.7, also as an environment variable and as a key of a configuration file. Most command lines that start etcd start
+this server too. Those that need a feature it lacks, such as \`--enable-v2\`, are rejected: the last table lists these flags, and
+[compatibility.md](compatibility.md#starting-and-logging) the other differences. The flags that do something are listed under [serve](#serve). Some have another name here:
 
 | in etcd | here |
 | --- | --- |

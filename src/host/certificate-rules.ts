@@ -13,6 +13,8 @@ export interface CertificateRules {
   readonly names: readonly string[] | undefined;
   /** The hosts and IP addresses of which the certificate must name one. undefined allows any. */
   readonly hosts: readonly string[] | undefined;
+  /** The URIs of which the certificate must have one. "PREFIX/*" matches all below it. undefined allows any. */
+  readonly uris?: readonly string[] | undefined;
   /**
    * The revoked serial numbers, as Node.js writes them. They also apply to the certificates that
    * have signed this one.
@@ -25,7 +27,7 @@ export interface CertificateRules {
  * looked at.
  */
 export function certificateRules(rules: CertificateRules): CertificateRules | undefined {
-  return rules.names === undefined && rules.hosts === undefined && rules.revoked.size === 0 ? undefined : rules;
+  return (rules.names ?? rules.hosts ?? rules.uris) === undefined && rules.revoked.size === 0 ? undefined : rules;
 }
 
 /**
@@ -34,13 +36,14 @@ export function certificateRules(rules: CertificateRules): CertificateRules | un
  */
 export function refusalByRules(
   certificate: X509Certificate | undefined,
-  { names, hosts, revoked }: CertificateRules,
+  { names, hosts, uris, revoked }: CertificateRules,
 ): string | undefined {
-  if (certificate === undefined) return names === undefined && hosts === undefined ? undefined : "no certificate was shown";
+  if (certificate === undefined) return (names ?? hosts ?? uris) === undefined ? undefined : "no certificate was shown";
   if (names !== undefined && !names.includes(commonNameOf(certificate)))
     return "the common name of its certificate is not allowed";
   if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host)))
     return "its certificate names no host that is allowed";
+  if (uris !== undefined && !uris.some((uri) => hasUri(certificate, uri))) return "its certificate has no URI that is allowed";
   for (let each: X509Certificate | undefined = certificate; each !== undefined; each = above(each))
     if (revoked.has(each.serialNumber)) return `its certificate is revoked: serial number ${each.serialNumber}`;
   return undefined;
@@ -51,8 +54,24 @@ export function refusalByRules(
  * because another program might read a different one.
  */
 export function commonNameOf(certificate: X509Certificate): string {
-  const { CN } = certificate.toLegacyObject().subject as { readonly CN?: string | readonly string[] };
+  // A SPIFFE certificate may have no subject.
+  const { CN } = (certificate.toLegacyObject().subject ?? {}) as { readonly CN?: string | readonly string[] };
   return typeof CN === "string" ? CN : "";
+}
+
+/** Matches one name of a list. Node.js writes a name as JSON if it has a comma or a quote in it. */
+const ALT_NAME = /([^:,]+):(?:("(?:[^"\\]|\\.)*")|([^,]*))(?:, |$)/gy;
+
+/** Returns the subject alternative names with their kinds, such as "DNS:a" and "URI:spiffe://b". */
+export function altNamesOf({ subjectAltName = "" }: X509Certificate): readonly string[] {
+  return [...subjectAltName.matchAll(ALT_NAME)].map(
+    ([, kind, quoted, plain]) => `${kind}:${quoted === undefined ? plain : (JSON.parse(quoted) as string)}`,
+  );
+}
+
+function hasUri(certificate: X509Certificate, allowed: string): boolean {
+  const wanted = `URI:${allowed}`;
+  return altNamesOf(certificate).some((name) => (wanted.endsWith("/*") ? name.startsWith(wanted.slice(0, -1)) : name === wanted));
 }
 
 /** Tells whether the certificate names this host. Its common name does not count, as in etcd. */

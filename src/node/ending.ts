@@ -27,9 +27,14 @@ export function endError(failure: EngineError | undefined, mayHaveApplied: boole
   );
 }
 
-/** Returns the error of a member that its cluster has removed. */
+/** Returns the error of a member that its cluster has removed. Startup scripts for etcd wait for its text. */
 export function removedError(mayHaveApplied = false): EngineError {
-  return new EngineError("UNAVAILABLE", "this member was removed from its cluster", { reason: "removed" }, { mayHaveApplied });
+  return new EngineError(
+    "UNAVAILABLE",
+    "the member has been permanently removed from the cluster",
+    { reason: "removed" },
+    { mayHaveApplied },
+  );
 }
 
 /** Returns the error of a member whose data differ from those of the majority. */

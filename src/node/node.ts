@@ -431,7 +431,7 @@ export class Node {
           this.#wake();
         },
         onUp: (peer) => {
-          this.#links.onUp(peer);
+          this.#links.onConnected(peer);
           this.#reachable.push(peer);
           this.#wake();
         },
@@ -655,6 +655,7 @@ export class Node {
     if (this.#phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.#refuse(call);
     // A leader may have appeared in this very turn.
     const refusal = this.#raft?.leader === undefined ? this.#outage.refusal(call, now) : undefined;
+    if (refusal !== undefined && call.kind === "write") this.#proposals.failed += call.commands;
     if (refusal !== undefined) return this.#context.post({ kind: "failed", call: answeredCall(call)!, error: toWire(refusal) });
     const handler = this.#handlers[call.kind] as ((call: ToNode, now: number) => void) | undefined;
     if (handler === undefined) this.#refuse(call);

@@ -29,6 +29,12 @@ export function formatPlace(place: ListenPlace): string {
   return place.kind === "tcp" ? formatAddress(place) : `${place.isSecure ? "unixs" : "unix"}:${place.path}`;
 }
 
+/** Returns whether two places are the http and the https URL of one port, which one listener then serves. */
+export function sharePort(one: ListenPlace, other: ListenPlace): boolean {
+  if (one.kind !== "tcp" || other.kind !== "tcp") return false;
+  return one.port !== 0 && one.port === other.port && one.host === other.host && one.isSecure !== other.isSecure;
+}
+
 /** Tells whether only this machine can reach the place. */
 export function isLocal(place: ListenPlace): boolean {
   return place.kind === "unix" || isLoopback(place.host);

@@ -6,15 +6,20 @@ import { createServer, type Server as NetServer, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
 import { refusalByRules } from "../host/certificate-rules.ts";
 import { listenAt } from "../host/node-listening.ts";
+import { RareLines } from "../host/rare-lines.ts";
+import { sniffTls } from "../host/tls-sniffer.ts";
 import type { RpcServer } from "../rpc/index.ts";
 import { Handshakes } from "./handshakes.ts";
-import type { ListenPlace } from "./listen-addresses.ts";
+import { sharePort, type ListenPlace } from "./listen-addresses.ts";
 import type { DescriptorReserve } from "./open-files.ts";
 import type { ListenerTls } from "./serve-options.ts";
 import type { Strangers } from "./strangers.ts";
 
 const HANDSHAKE_MS = 10_000;
+/** Beyond this many connections whose protocol is unknown, the oldest is closed. */
+const UNDECIDED_MAX = 1_024;
 
+type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 type TcpPlace = ListenPlace & { readonly kind: "tcp" };
 
 /** The listeners of one front end. */
@@ -27,6 +32,12 @@ export class Listeners {
   readonly #listeners: NetServer[] = [];
   readonly #secure: TlsServer[] = [];
   readonly #handshakes: Handshakes[] = [];
+  readonly #places: readonly ListenPlace[];
+  readonly #opened: ListenPlace[] = [];
+  /** Connections to a port for both http and https that have not sent their first bytes. */
+  readonly #undecided = new Set<Socket>();
+  readonly #log: Log;
+  readonly #rejections = new RareLines();
   /** The newest certificates, and what they need of clients. */
   #tls: ListenerTls | undefined;
 
@@ -38,12 +49,17 @@ export class Listeners {
       readonly hasHttp: boolean;
       readonly reserve: DescriptorReserve;
       readonly strangers: Strangers;
+      /** All places that will be opened. */
+      readonly places: readonly ListenPlace[];
+      readonly log: Log;
     },
   ) {
     this.#rpc = rpc;
     this.#connectionsMax = options.connectionsMax;
     this.#reserve = options.reserve;
     this.#strangers = options.strangers;
+    this.#places = options.places;
+    this.#log = options.log;
     this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
   }
 
@@ -54,17 +70,54 @@ export class Listeners {
    */
   async open(place: ListenPlace, tls: ListenerTls | undefined, reusePort = false): Promise<ListenPlace> {
     this.#tls = tls;
+    if (this.#opened.some((other) => sharePort(other, place))) return place;
+    this.#opened.push(place);
     const { servers, port } = await listenAt(() => this.#create(place), place, reusePort ? { reusePort } : {});
     this.#listeners.push(...servers);
     return place.kind === "unix" ? place : { ...place, port };
   }
 
   #create(place: ListenPlace): NetServer {
-    const listener = place.isSecure ? this.#createTls() : createServer({ noDelay: true });
+    const isMixed = this.#places.some((other) => sharePort(other, place));
+    const listener = place.isSecure && !isMixed ? this.#createTls() : createServer({ noDelay: true });
     listener.maxConnections = this.#connectionsMax;
     listener.on("connection", (socket: Socket) => this.#reserve.check(socket));
-    if (!place.isSecure) listener.on("connection", (socket: Socket) => this.#accept(socket));
+    if (isMixed) {
+      const secure = this.#createTls();
+      listener.on("connection", (socket: Socket) => this.#sniff(socket, secure));
+    } else if (!place.isSecure) listener.on("connection", (socket: Socket) => this.#accept(socket));
     return listener;
+  }
+
+  /** `secure` does not listen. It only performs handshakes. */
+  #sniff(socket: Socket, secure: TlsServer): void {
+    if (socket.destroyed) return;
+    if (this.#undecided.size >= UNDECIDED_MAX) {
+      const [oldest] = this.#undecided;
+      this.#undecided.delete(oldest!);
+      oldest!.destroy();
+    }
+    this.#undecided.add(socket);
+    const timer = setTimeout(() => socket.destroy(), HANDSHAKE_MS);
+    const decided = (): void => {
+      clearTimeout(timer);
+      this.#undecided.delete(socket);
+    };
+    socket.on("error", () => {}).once("close", decided);
+    const onTls = (): void => {
+      decided();
+      secure.emit("connection", socket);
+    };
+    sniffTls(socket, onTls, () => {
+      decided();
+      this.#accept(socket);
+    });
+  }
+
+  #logRejection(socket: Socket, error: string): void {
+    const ip = socket.remoteAddress ?? "unknown";
+    const times = this.#rejections.due(`${ip} ${error}`, performance.now());
+    if (times > 0) this.#log("warn", "rejected connection on client endpoint", { ip, error, times });
   }
 
   #accept(socket: Socket): void {
@@ -74,7 +127,11 @@ export class Listeners {
 
   #createTls(): TlsServer {
     const listener = createTlsServer({ noDelay: true, handshakeTimeout: HANDSHAKE_MS, ...this.#tls, ALPNProtocols: this.#alpn });
-    listener.on("tlsClientError", (_error, socket) => socket.destroy());
+    listener.on("tlsClientError", ({ code = "" }: NodeJS.ErrnoException, socket) => {
+      // Health checks connect and close without a handshake.
+      if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
+      socket.destroy();
+    });
     this.#handshakes.push(new Handshakes(listener));
     listener.on("secureConnection", (socket) => {
       if (!isRefused(socket, this.#tls)) this.#accept(socket);
@@ -98,6 +155,7 @@ export class Listeners {
    */
   close(): void {
     for (const listener of this.#listeners) listener.close();
+    for (const socket of this.#undecided) socket.destroy();
     for (const handshakes of this.#handshakes) handshakes.end();
   }
 }

@@ -4,7 +4,7 @@ import { checkChoice, checkOptions, describeValue } from "../client/checks.ts";
 import { availableParallelism } from "node:os";
 import { createSecureContext, type TlsOptions as NodeTlsOptions } from "node:tls";
 import { readCertificate, type Certificate, type CertificateSource } from "../client/certificates/certificate.ts";
-import { checkCertNames } from "../client/certificates/link-certificate.ts";
+import { checkCertNames, checkCertUris } from "../client/certificates/link-certificate.ts";
 import { memoryBounds } from "../client/options/memory-bounds.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { certificateRules, type CertificateRules } from "../host/certificate-rules.ts";
@@ -40,6 +40,11 @@ export interface ServerTlsOptions {
    * `requireClientCert`.
    */
   readonly certNames?: readonly string[] | undefined;
+  /**
+   * A client's certificate must have one of these URIs, such as a SPIFFE ID. One that ends in "/*"
+   * matches every URI below it. Default: any. It needs `requireClientCert`.
+   */
+  readonly certUris?: readonly string[] | undefined;
   /** Lists the ciphers as node:tls does. Default: what Node.js prefers, from TLS 1.2 on. */
   readonly ciphers?: string | undefined;
   readonly minVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
@@ -137,6 +142,7 @@ export interface TlsTerms extends Pick<NodeTlsOptions, "ciphers" | "minVersion" 
   readonly requireClientCert: boolean;
   readonly certNames: readonly string[] | undefined;
   readonly certHosts: readonly string[] | undefined;
+  readonly certUris: readonly string[] | undefined;
 }
 
 /** The options for node:tls. `rules` refuse some clients after their certificate was verified. */
@@ -191,6 +197,7 @@ const KNOWN_TLS = new Set([
   "requireClientCert",
   "certNames",
   "certHosts",
+  "certUris",
   "ciphers",
   "minVersion",
   "maxVersion",
@@ -262,6 +269,7 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
     requireClientCert = false,
     certNames,
     certHosts,
+    certUris,
     ciphers,
     minVersion = "TLSv1.2",
     maxVersion,
@@ -272,8 +280,9 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
     throw invalidArgument("tls.ca", "crl needs it, to know whose certificates are revoked");
   checkCertNames(certNames, "tls.certNames");
   checkCertNames(certHosts, "tls.certHosts");
-  if ((certNames ?? certHosts) !== undefined && !requireClientCert)
-    throw invalidArgument("tls.requireClientCert", "it must be true if certNames or certHosts are given");
+  checkCertUris(certUris, "tls.certUris");
+  if ((certNames ?? certHosts ?? certUris) !== undefined && !requireClientCert)
+    throw invalidArgument("tls.requireClientCert", "it must be true if certNames, certHosts or certUris are given");
   // Clients may trust any authority and use any name, so neither is checked here.
   const source: CertificateSource = {
     option: "tls",
@@ -291,14 +300,14 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
   } catch (cause) {
     throw invalidArgument("tls", messageOf(cause));
   }
-  return { source, current: readCertificate(source), terms: { requireClientCert, certNames, certHosts, ...versions } };
+  return { source, current: readCertificate(source), terms: { requireClientCert, certNames, certHosts, certUris, ...versions } };
 }
 
 /** Returns the options for node:tls: the certificate that is in use, and the terms for clients. */
 export function listenerTls({ cert, key, ca, revoked }: Certificate, terms: TlsTerms): ListenerTls {
-  const { requireClientCert, certNames: names, certHosts: hosts, ...versions } = terms;
+  const { requireClientCert, certNames: names, certHosts: hosts, certUris: uris, ...versions } = terms;
   const clients = ca === undefined ? {} : { ca, requestCert: true, rejectUnauthorized: requireClientCert };
-  return { cert, key, ...clients, ...versions, rules: certificateRules({ names, hosts, revoked }) };
+  return { cert, key, ...clients, ...versions, rules: certificateRules({ names, hosts, uris, revoked }) };
 }
 
 /** Leaves one core for the node, and one for its disk and everything else. */

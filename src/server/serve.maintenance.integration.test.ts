@@ -65,10 +65,27 @@ void test("Status tells the size of the files on the disk and how much of it is 
   // The node prepares files in the background, which takes some tenths of a second. Stores count
   // whole sectors.
   for (const until = Date.now() + 20_000; ; await setTimeout(50)) {
-    const [{ dbSize }, found] = await Promise.all([status(), fileBytes(dataDir)]);
-    if (Math.abs(dbSize - found) < 4_096) break;
-    assert.ok(Date.now() < until, `Status tells ${dbSize} bytes, and the files have ${found}`);
+    const [{ diskBytes }, found] = await Promise.all([status(), fileBytes(dataDir)]);
+    if (Math.abs(diskBytes - found) < 4_096) break;
+    assert.ok(Date.now() < until, `Status tells ${diskBytes} bytes, and the files have ${found}`);
   }
+});
+
+void test("dbSize stays within the quota, and shrinks after a compaction and a defragmentation", async (context) => {
+  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-status-"));
+  context.after(() => rmSync(directory, { recursive: true }));
+  const limits = { dataBytesMax: 65_536 };
+  const { client } = await startServed(context, {}, { dataDir: path.join(directory, "data"), history: "forever", limits });
+  const put = (): Promise<unknown> => client.call("etcdserverpb.KV", "Put", { key: bytes("k"), value: new Uint8Array(4_096) });
+  await assert.rejects(async () => {
+    for (let i = 0; i < 17; i++) await put();
+  }, /database space exceeded/);
+  const full = await client.call("etcdserverpb.Maintenance", "Status", {});
+  assert.ok(full.dbSize > 50_000 && full.dbSize <= full.dbSizeQuota, `${full.dbSize} of ${full.dbSizeQuota}`);
+  await client.call("etcdserverpb.KV", "Compact", { revision: full.header!.revision, physical: true });
+  await client.call("etcdserverpb.Maintenance", "Defragment", {});
+  assert.ok((await client.call("etcdserverpb.Maintenance", "Status", {})).dbSize < 10_000);
+  await put();
 });
 
 void test("Status of a server without files tells the size of its data, which is never 0", async (context) => {

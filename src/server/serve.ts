@@ -17,7 +17,7 @@ import { FrontEnd, type FrontLog } from "./threads/front-end.ts";
 import { FrontThreads } from "./threads/front-threads.ts";
 import { canSharePort, findSharedPort } from "./listeners.ts";
 import type { Routes } from "./http/routes.ts";
-import { formatPlace, type ListenPlace } from "./listen-addresses.ts";
+import { formatPlace, sharePort, type ListenPlace } from "./listen-addresses.ts";
 import { listenerTls, resolveServeOptions } from "./serve-options.ts";
 import type { ClientCertificate, ListenerTls, ResolvedServeOptions, ServeOptions } from "./serve-options.ts";
 
@@ -63,7 +63,7 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
       // The places are opened one after another. So the addresses keep the order of the options, and
       // port 0 cannot take a port that an earlier address names.
       // oxlint-disable-next-line no-await-in-loop -- at most sixteen
-      places.push(await openFirst(first, place, frontEnds > 1));
+      places.push(await openFirst(first, place, frontEnds > 1 && !places.some((open) => sharePort(open, place))));
     }
     if (frontEnds > 1) {
       const log: FrontLog = (...line) => status.log(...line);

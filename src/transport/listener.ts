@@ -13,12 +13,14 @@ import { EngineError, invalidArgument } from "../errors.ts";
 import type { Timer } from "../host/clock.ts";
 import { formatMemberPlaces, isLoopback, type MemberPlace } from "../host/address.ts";
 import { listenAt, machineAddresses } from "../host/node-listening.ts";
+import { sniffTls } from "../host/tls-sniffer.ts";
 import { PeerConnection, KEEP_ALIVE_MS } from "./connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { decodeControl, encodeAnswer, type ControlFrame, type LinkPurpose } from "./hello.ts";
 import { protocolRefusal, type LinkContext } from "./outgoing-link.ts";
 import {
   contextOptions,
+  isTlsOptional,
   listenerOptions,
   refusalOfCaller,
   verifiesCallers,
@@ -182,8 +184,11 @@ export class Listener {
     stranger.timer = this.#context.clock.setTimer(this.#context.limits.handshakeTimeoutMs, () =>
       this.#drop(stranger, "no handshake in time"),
     );
-    if (this.#tlsServer !== undefined) this.#tlsServer.emit("connection", socket);
-    else this.#converse(stranger, socket);
+    const onTls = (): void => void this.#tlsServer!.emit("connection", socket);
+    const onPlaintext = (): void => this.#converse(stranger, socket);
+    if (this.#tls === undefined) onPlaintext();
+    else if (isTlsOptional(this.#tls)) sniffTls(socket, onTls, onPlaintext);
+    else onTls();
   }
 
   #onSecure(socket: TLSSocket): void {

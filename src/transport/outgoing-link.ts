@@ -22,7 +22,7 @@ import { commonProtocol, decodeControl, type LinkPurpose } from "./hello.ts";
 import type { TransportLimits } from "./limits.ts";
 import type { PeerResolver } from "./peer-resolver.ts";
 import { explainClosed } from "./socket-problem.ts";
-import { dial, type DialTarget, type DialTls } from "./peer-tls.ts";
+import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane } from "./transport.ts";
 
@@ -103,6 +103,10 @@ export class OutgoingLink {
   /** The time of the last ping, if it is not answered yet. */
   #askedAt: number | undefined;
   #lastFailure: string | undefined;
+  /** With optional TLS: whether the next dial uses plaintext. */
+  #usesPlaintext = false;
+  /** With optional TLS: the target accepted the TCP connection, so the other mode is worth trying there. */
+  #mayFallBack = false;
 
   constructor(
     context: LinkContext,
@@ -176,7 +180,10 @@ export class OutgoingLink {
     const { own, called, guessed } = this.#targets();
     const likely = called.length > 0 ? called.slice(0, 1) : [...own, ...guessed];
     const isElsewhere = !likely.some((target) => isSameTarget(target, this.#target));
-    if (this.#state === "dialling" && isElsewhere) this.#connection?.close("the other side is elsewhere");
+    if (this.#state === "dialling" && isElsewhere) {
+      this.#mayFallBack = false;
+      this.#connection?.close("the other side is elsewhere");
+    }
     if (this.#state !== "waiting") return;
     if (called.length > 0) this.#attempts = 0;
     this.#timer?.cancel();
@@ -243,7 +250,7 @@ export class OutgoingLink {
   }
 
   #dial(): void {
-    const { clock, limits, resolver } = this.#context;
+    const { limits, resolver } = this.#context;
     const { own, called, guessed } = this.#targets();
     const targets = [...called, ...own, ...guessed];
     const at = this.#attempts % Math.max(1, targets.length);
@@ -260,16 +267,23 @@ export class OutgoingLink {
       .join("; ");
     this.#unknown = own.length > 0 ? undefined : unknown;
     if (target === undefined) return this.#wait(unknown);
+    this.#connect(target, isCallBack ? Math.min(CALL_BACK_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs, false);
+  }
+
+  #connect(target: DialTarget, timeoutMs: number, isFallback: boolean): void {
+    const { clock, limits } = this.#context;
+    const tls = this.#context.tls();
     this.#state = "dialling";
-    const socket = dial(target, this.#context.tls(), () =>
+    this.#mayFallBack = false;
+    const socket = dial(target, this.#usesPlaintext ? undefined : tls, () =>
       connection.sendHello(this.#context.hello(), this.#purpose, this.#peer),
     );
+    if (isTlsOptional(tls) && !isFallback) socket.once("connect", () => (this.#mayFallBack = true));
     const connection: PeerConnection = new PeerConnection(socket, limits, {
       onFrame: (lane, body) => this.#onFrame(connection, lane, body),
       onClosed: (reason) => this.#onClosed(connection, reason),
     });
     this.#connection = connection;
-    const timeoutMs = isCallBack ? Math.min(CALL_BACK_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs;
     this.#timer = clock.setTimer(timeoutMs, () => connection.close(`no handshake within ${timeoutMs} ms`));
   }
 
@@ -345,7 +359,15 @@ export class OutgoingLink {
     const wasUp = this.#state === "up";
     if (reason === "not in use") this.#state = "idle";
     else if (this.#refusal !== undefined) this.#wait(this.#refusal);
-    else this.#wait(explainClosed(reason, !wasUp && this.#context.tls() !== undefined));
+    else if (!wasUp && this.#mayFallBack) {
+      this.#usesPlaintext = !this.#usesPlaintext;
+      this.#connect(this.#target!, this.#context.limits.handshakeTimeoutMs, true);
+    } else {
+      const wasTlsHandshake = !wasUp && !this.#usesPlaintext && this.#context.tls() !== undefined;
+      // The peer may be restarting with TLS required, and would log a plaintext attempt.
+      this.#usesPlaintext = false;
+      this.#wait(explainClosed(reason, wasTlsHandshake));
+    }
     if (wasUp) this.#events.onDown(reason);
   }
 

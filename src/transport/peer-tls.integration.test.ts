@@ -49,6 +49,50 @@ test("members with certificates of one authority talk", SOON, async (t) => {
   assert.equal(a.transport.connections.accepted, 2);
 });
 
+test("a member with optional TLS talks to members with and without TLS, and they do not talk to each other", SOON, async (t) => {
+  const plain = await open(t, 1, {});
+  const optional = await open(t, 2, { tls: { ...MEMBER_TLS, optional: true } });
+  const required = await open(t, 3, { tls: MEMBER_TLS });
+  const all = [plain, optional, required];
+  for (const member of all) member.transport.setPeers(all.map(({ address }) => address));
+  for (const [from, to] of [plain, required].flatMap((other) => [[other, optional] as const, [optional, other] as const])) {
+    await from.untilReport(`up ${to.id}`);
+    assert.equal(from.send(to, "urgent", "small"), true);
+    // A frame that is queued for the snapshot connection is dropped if its first dial fails.
+    await eventually(() => to.texts(from).includes("chunk") || (from.send(to, "snapshot", "chunk") && false));
+    await to.until(() => to.texts(from).includes("small"));
+  }
+  await eventually(() => failure(plain, required) !== "" && failure(required, plain) !== "");
+  assert.deepEqual([plain.reports, required.reports], [[`up ${optional.id}`], [`up ${optional.id}`]]);
+});
+
+test("members are admitted by the URI in their certificate, which needs no host name", SOON, async (t) => {
+  const key = makeKey();
+  const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, key);
+  const uris = ["spiffe://example.org/store/*", "spiffe://example.org/witness"];
+  const issue = (uri: string): TlsConfig => {
+    const own = makeKey();
+    const cert = makeCertificate({ name: "n", kind: "server", hosts: [], uris: [uri], lifeMs: 3_600_000 }, own, {
+      cert: ca,
+      key,
+    });
+    return { ca, cert, key: own, rules: { names: undefined, hosts: undefined, uris, revoked: new Set() } };
+  };
+  const a = await open(t, 1, { tls: issue("spiffe://example.org/store/a") });
+  const b = await open(t, 2, { tls: issue("spiffe://example.org/witness") });
+  for (const member of [a, b]) member.transport.setPeers([a.address, b.address]);
+  await Promise.all([a.untilReport(`up ${b.id}`), b.untilReport(`up ${a.id}`)]);
+  for (const [i, path] of ["store", "storefront/a", "witness/a", "web, URI:spiffe://example.org/witness"].entries()) {
+    const other = await open(t, i + 3, { tls: issue(`spiffe://example.org/${path}`) });
+    a.transport.setPeers([b.address, other.address]);
+    other.transport.setPeers([a.address]);
+    await eventually(() => failure(a, other) !== "" && failure(other, a) !== "");
+    assert.match(failure(a, other), /no URI that is allowed/);
+    assert.match(a.refusedCallers.at(-1)!.problem, /no URI that is allowed/);
+    assert.deepEqual(other.reports, []);
+  }
+});
+
 test("a certificate of another authority is refused, whichever side dials", SOON, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const stranger = await open(t, 2, { tls: STRANGER_TLS });

@@ -1,7 +1,8 @@
 /**
  * TLS between members. Both sides show certificates of the same authority. A certificate only
  * shows that a process may be a member. The handshake of the link then tells which member it is.
- * The side that dials also checks that the certificate names the host that it has dialled.
+ * The side that dials also checks that the certificate names the host that it has dialled, unless
+ * members are identified by URI.
  */
 // oxlint-disable-next-line no-restricted-imports -- it reads certificates, and draws nothing.
 import { X509Certificate } from "node:crypto";
@@ -32,10 +33,17 @@ export interface TlsConfig {
   readonly rules?: CertificateRules | undefined;
   /** If it is false, links are encrypted, but the other side is not verified. */
   readonly rejectUnauthorized?: boolean | undefined;
+  /** Also accepts plaintext connections, and falls back to plaintext when dialling. */
+  readonly optional?: boolean | undefined;
 }
 
 /** Members prove who they are either by certificates or by a join key. */
 export type LinkSecurity = TlsConfig | JoinKeys;
+
+/** Returns whether this member also uses plaintext, as it must while a cluster migrates to or from TLS. */
+export function isTlsOptional(config: LinkSecurity | DialTls | undefined): boolean {
+  return config !== undefined && "optional" in config && config.optional === true;
+}
 
 /** Returns the options of a listener. */
 export function listenerOptions(config: LinkSecurity): TlsOptions {
@@ -47,7 +55,7 @@ export function listenerOptions(config: LinkSecurity): TlsOptions {
 
 /** Tells whether callers that are not refused have proved that they may be members. */
 export function verifiesCallers(config: LinkSecurity | undefined): boolean {
-  return config !== undefined && ("joinKeys" in config || config.rejectUnauthorized !== false);
+  return config !== undefined && !isTlsOptional(config) && ("joinKeys" in config || config.rejectUnauthorized !== false);
 }
 
 /**
@@ -81,17 +89,19 @@ interface DialCertificate {
   readonly serverName: string | undefined;
   readonly rejectUnauthorized: boolean;
   readonly rules: CertificateRules | undefined;
+  readonly optional: boolean | undefined;
 }
 
 /** Makes the TLS settings of a dial. It throws the same errors as createPeerContext(). */
 export function createDialTls(config: LinkSecurity): DialTls {
   if ("joinKeys" in config) return config;
-  const { serverName, rejectUnauthorized, rules, client } = config;
+  const { serverName, rejectUnauthorized, rules, client, optional } = config;
   return {
     context: createPeerContext({ ...config, ...client }),
     serverName,
     rejectUnauthorized: rejectUnauthorized ?? true,
     rules,
+    optional,
   };
 }
 
@@ -145,6 +155,8 @@ export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () =
   if (tls === undefined) return connectPlain(place, onReady);
   if ("joinKeys" in tls) return connectTls({ ...place, ...diallingWithKeys(tls) }, onReady);
   const name = tls.serverName ?? target.host;
+  // A SPIFFE certificate identifies a workload by its URI alone, wherever it runs.
+  const checksHost = tls.serverName !== undefined || tls.rules?.uris === undefined;
   return connectTls(
     {
       ...place,
@@ -152,7 +164,8 @@ export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () =
       rejectUnauthorized: tls.rejectUnauthorized,
       // By default, Node.js compares the certificate with the IP address. The certificate names
       // the host, so that is compared instead.
-      checkServerIdentity: (_, certificate) => checkServerIdentity(name, certificate) ?? checkRules(certificate, tls.rules),
+      checkServerIdentity: (_, certificate) =>
+        (checksHost ? checkServerIdentity(name, certificate) : undefined) ?? checkRules(certificate, tls.rules),
       ...(/[a-z]/i.test(name) && !name.includes(":") ? { servername: name.replace(/\.$/, "") } : {}),
     },
     onReady,

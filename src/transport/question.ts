@@ -7,7 +7,7 @@ import type { MemberPlace } from "../host/address.ts";
 import { PeerConnection } from "./connection.ts";
 import { decodeControl, encodeQuestion } from "./hello.ts";
 import type { LinkContext } from "./outgoing-link.ts";
-import { dial, type DialTarget } from "./peer-tls.ts";
+import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.ts";
 import { explainClosed } from "./socket-problem.ts";
 
 /**
@@ -18,7 +18,7 @@ const ANSWER_BYTES_MAX = 1 << 20;
 
 /** Resolves with the answer. Rejects with UNAVAILABLE if there is none in time. */
 export function askPlaces(context: LinkContext, places: readonly MemberPlace[], question: Uint8Array): Promise<Uint8Array> {
-  const { clock, limits, random, resolver } = context;
+  const { random, resolver } = context;
   const targets = places.flatMap((place): readonly DialTarget[] =>
     "path" in place ? [place] : resolver.addresses(place.host).map((ip) => ({ ip, ...place })),
   );
@@ -28,8 +28,18 @@ export function askPlaces(context: LinkContext, places: readonly MemberPlace[], 
   if (target === undefined) {
     return Promise.reject(unavailable(`the address of ${hosts.join(", ")} is not known yet`));
   }
+  const tls = context.tls();
+  const answer = askOnce(context, { target, hosts, tls }, question);
+  return isTlsOptional(tls) ? answer.catch(() => askOnce(context, { target, hosts, tls: undefined }, question)) : answer;
+}
+
+function askOnce(
+  { clock, limits, resolver }: LinkContext,
+  { target, hosts, tls }: { readonly target: DialTarget; readonly hosts: readonly string[]; readonly tls: DialTls | undefined },
+  question: Uint8Array,
+): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const socket = dial(target, context.tls(), () => connection.sendControl(encodeQuestion(question)));
+    const socket = dial(target, tls, () => connection.sendControl(encodeQuestion(question)));
     const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
       connection.close(`no answer within ${limits.handshakeTimeoutMs} ms`),
     );
@@ -46,7 +56,7 @@ export function askPlaces(context: LinkContext, places: readonly MemberPlace[], 
           timer.cancel();
           // If there was an answer, this changes nothing.
           for (const host of hosts) resolver.refresh(host);
-          reject(unavailable(explainClosed(reason, context.tls() !== undefined)));
+          reject(unavailable(explainClosed(reason, tls !== undefined)));
         },
       },
     );

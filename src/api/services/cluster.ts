@@ -29,10 +29,12 @@ export function clusterService(context: ServiceContext): ServiceHandlers<"etcdse
           .clientOf(caller)
           .cluster.add({ peerAddress, role }, { timeoutMs: REQUEST_TIMEOUT_MS });
         const { members } = context.backend.node.members;
+        // A new voter is a learner until it has caught up. The response has the role that was requested, as in etcd.
+        const member = { ...memberMessage(context, added), isLearner };
         return {
           header: context.header(0),
-          member: memberMessage(context, added),
-          members: members.map((each) => memberMessage(context, each)),
+          member,
+          members: members.map((each) => (each.id === added.id ? member : memberMessage(context, each))),
         };
       } catch (error) {
         throw changeError(error);

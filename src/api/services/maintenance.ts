@@ -27,7 +27,7 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
       return alarm(context, request, caller);
     },
     Status: (_request, call) => status(context, call),
-    // The engine always keeps memory and disk compact, so there is nothing to do.
+    // Compaction has already returned the space to the quota, and files are rewritten in the background.
     Defragment: () => ({}),
     Hash: () => hash(context),
     HashKV: (request) => hashKv(context, request),
@@ -150,9 +150,8 @@ function downgrade(
 }
 
 /**
- * Returns the sizes for Status, and warnings. `dbSize` is the size of the files on the disk. For a
- * member with its data in memory, it is the size of the data. It is never 0, because clients divide
- * by it. A warning is about something that is not an error yet.
+ * Returns the sizes for Status, and warnings about what is not an error yet. As in etcd, `dbSize` is
+ * what counts against the quota, and excludes the WAL. It is never 0, because clients divide by it.
  */
 export async function sizesAndWarnings(context: ServiceContext): Promise<MessageInit<"etcdserverpb.StatusResponse">> {
   try {
@@ -163,8 +162,8 @@ export async function sizesAndWarnings(context: ServiceContext): Promise<Message
       ...certificates.flatMap(({ use, warning }) => (warning === undefined ? [] : [`certificate for ${use}: ${warning}`])),
       ...linkProblems.map((problem) => `no connection to ${problem}`),
     ];
-    const dbSize = diskBytes > 0 ? diskBytes : Math.max(1, dataBytes);
-    return { dbSize, dbSizeInUse: Math.min(dataBytes, dbSize), dbSizeQuota: dataBytesMax, warnings, featureLevels };
+    const dbSize = Math.max(1, dataBytes);
+    return { dbSize, dbSizeInUse: dbSize, dbSizeQuota: dataBytesMax, diskBytes, warnings, featureLevels };
   } catch (error) {
     throw wireError(error);
   }

@@ -19,7 +19,7 @@ const HASH_TIMEOUT_MS = 60_000;
 /** Returns the hash at the newest revision that this member has applied. */
 export async function hash(context: ServiceContext): Promise<MessageInit<"etcdserverpb.HashResponse">> {
   const found = await hashAt(context, 0);
-  return { header: context.header(), hash: found.hash };
+  return { header: context.header(), hash: wireHash(found.hash) };
 }
 
 /** Returns the hash at a revision. 0 means the newest revision that this member has applied. */
@@ -30,7 +30,12 @@ export async function hashKv(
   const { hash: found, revision, compactRevision } = await hashAt(context, request.revision);
   // The hash may have a newer revision than backend.revision() tells. The header must not be older.
   const header = context.header(Math.max(revision, context.backend.revision()));
-  return { header, hash: found, compact_revision: compactRevision > 1 ? compactRevision : -1, hash_revision: revision };
+  return { header, hash: wireHash(found), compact_revision: compactRevision > 1 ? compactRevision : -1, hash_revision: revision };
+}
+
+/** The hash of an empty store is 0, and JSON omits a field that is 0. */
+function wireHash(hash: number): number {
+  return hash || 1;
 }
 
 async function hashAt(

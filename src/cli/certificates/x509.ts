@@ -56,6 +56,8 @@ export interface CertificateRequest {
   readonly kind: "authority" | "server" | "client";
   /** The host names and IP addresses of a server. */
   readonly hosts: readonly string[];
+  /** Further subject alternative names, such as a SPIFFE ID. */
+  readonly uris?: readonly string[];
   readonly lifeMs: number;
 }
 
@@ -80,7 +82,7 @@ export function makeKey(): string {
  * Returns a certificate for the key, as PEM. `issuer` signs it. Without `issuer` it signs itself.
  */
 export function makeCertificate(request: CertificateRequest, key: string, issuer?: KeyPair): string {
-  const { name, kind, hosts, lifeMs } = request;
+  const { name, kind, hosts, uris = [], lifeMs } = request;
   const subject = nameOf(name);
   const publicKey = publicKeyOf(key);
   const issuerKey = issuer?.key ?? key;
@@ -99,7 +101,8 @@ export function makeCertificate(request: CertificateRequest, key: string, issuer
     extensions.push(
       extension(id_ce_extKeyUsage, new ExtendedKeyUsage([id_kp_clientAuth, ...(kind === "server" ? [id_kp_serverAuth] : [])])),
     );
-  if (hosts.length > 0) extensions.push(extension(id_ce_subjectAltName, new SubjectAlternativeName(hosts.map(hostName))));
+  const names = [...hosts.map(hostName), ...uris.map((uri) => new GeneralName({ uniformResourceIdentifier: uri }))];
+  if (names.length > 0) extensions.push(extension(id_ce_subjectAltName, new SubjectAlternativeName(names)));
   const tbsCertificate = new TBSCertificate({
     version: Version.v3,
     serialNumber: serialNumber(),

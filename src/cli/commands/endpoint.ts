@@ -118,7 +118,7 @@ export function statusJson({
     clusterId: answer.header?.cluster_id,
     version: answer.version,
     dataBytes: answer.dbSizeInUse,
-    diskBytes: answer.dbSize,
+    diskBytes: answer.diskBytes || answer.dbSize,
     dataBytesMax: answer.dbSizeQuota,
     role: answer.leader === id ? "leader" : answer.isLearner ? "learner" : "follower",
     leader: answer.leader,

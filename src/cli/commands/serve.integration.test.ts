@@ -264,7 +264,7 @@ test(
     };
     const data = path.join(directory, "data");
     const [locked, why] = await end(["--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
-    assert.deepEqual([locked, /"level":"error".*"message":".*in use/.test(why)], [EXIT.refused, true], why);
+    assert.deepEqual([locked, /"level":"error".*"msg":".*in use/.test(why)], [EXIT.refused, true], why);
     const [taken, whyTaken] = await end([
       "--data-dir",
       path.join(directory, "other"),
@@ -320,7 +320,7 @@ test("every line of a JSON log is JSON, even if the server does not start", { ti
       ["info", "warn"].includes(String(level)) && !Number.isNaN(Date.parse(String(time))) && message !== "",
       program.stderr,
     );
-  assert.match(String(lines[0]?.["message"]), /^snapshot-count \(flag\) changes nothing/);
+  assert.match(String(lines[0]?.["msg"]), /^snapshot-count \(flag\) changes nothing/);
   assert.ok(lines.some(({ message, clients }) => message === "serving" && clients === `http://${address}`));
   for (const args of [
     ["--nmae", "x"],
@@ -642,7 +642,7 @@ test(
     const removed = await at(`127.0.0.1:${ports[4]}`, "member", "remove", id);
     assert.equal(removed.code, EXIT.done);
     assert.equal(await first.ended, EXIT.refused);
-    assert.match(first.stderr, /this member was removed from its cluster/);
+    assert.match(first.stderr, /the member has been permanently removed from the cluster/);
     assert.equal((await list()).length, 2);
   },
 );

@@ -39,6 +39,12 @@ test("new members start with the variables that etcdctl member add prints", { sk
     await run("member", "add", "n2", "--peer-urls", peerUrl(2)),
     await run("member", "add", "n1", "--peer-urls", peerUrl(1)),
   ];
+  // etcdctl 3.4 never prints "as learner", but its JSON has the field from which later versions do.
+  for (const learner of [[], ["--learner"]]) {
+    const out = await run("member", "add", "n9", "--peer-urls", "http://127.0.0.1:9", "-w", "json", ...learner);
+    assert.equal(/"member":\{[^}]*"isLearner":true/.test(out), learner.length > 0, out);
+    await run("member", "remove", BigInt(/"member":\{"ID":(\d+)/.exec(out)![1]!).toString(16));
+  }
   assert.deepEqual((await members()).map(([, state, name]) => `${state} ${name}`).toSorted(), [
     "started n0",
     "unstarted ",

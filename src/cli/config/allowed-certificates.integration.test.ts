@@ -39,7 +39,7 @@ class Authority {
   /** Returns the certificate and the key as PEM, with the paths of their files. */
   issue(name: string, kind: "server" | "client", hosts: readonly string[]): KeyPair & { readonly files: KeyPair } {
     const key = makeKey();
-    const cert = makeCertificate({ name, kind, hosts, lifeMs: LIFE_MS }, key, this.pair);
+    const cert = makeCertificate({ name, kind, hosts, uris: [`spiffe://test/${name}`], lifeMs: LIFE_MS }, key, this.pair);
     return { cert, key, files: { cert: this.write(`${name}.pem`, cert), key: this.write(`${name}-key.pem`, key) } };
   }
 }
@@ -83,6 +83,7 @@ test("with a trusted-ca-file clients show certificates, as with etcd", SOON, asy
 for (const [setting, value] of [
   ["client-cert-allowed-hostname", "elsewhere.test,good.test"],
   ["client-cert-allowed-cn", "good"],
+  ["client-cert-allowed-uri", "spiffe://test/good"],
 ] as const) {
   test(`${setting} keeps other clients out, on every listener`, SOON, async (context) => {
     const { clients, ask, askMetrics } = await open(context, () => [`--${setting}`, value]);

@@ -59,12 +59,14 @@ function tlsOf(settings: SettingsReader, urls: readonly ListenUrl[]): ServerTlsO
   const isAuth = settings.flag("client-cert-auth");
   const certHosts = namesOf(settings, "client-cert-allowed-hostname");
   const certNames = namesOf(settings, "client-cert-allowed-cn");
+  const certUris = namesOf(settings, "client-cert-allowed-uri");
   const crl = settings.text("client-crl-file");
   checkPair("cert-file", cert, "key-file", key);
   const [strictest] = Object.entries({
     "client-cert-auth": isAuth || undefined,
     "client-cert-allowed-hostname": certHosts,
     "client-cert-allowed-cn": certNames,
+    "client-cert-allowed-uri": certUris,
     "client-crl-file": crl,
   }).flatMap(([name, value]) => (value === undefined ? [] : [name]));
   if (strictest !== undefined && ca === undefined) throw usageError(`${strictest} is given: trusted-ca-file is needed too`);
@@ -88,6 +90,7 @@ function tlsOf(settings: SettingsReader, urls: readonly ListenUrl[]): ServerTlsO
     crl,
     certHosts,
     certNames,
+    certUris,
     // As with etcd, trusted-ca-file alone is enough to refuse clients without a certificate.
     requireClientCert: ca === undefined ? undefined : true,
     ciphers: ciphers.length === 0 ? undefined : cipherList(ciphers),

@@ -269,6 +269,7 @@ const EFFECTS: Readonly<
     ({ engine }) => engine.bootstrap,
     { n1: "127.0.0.1:2", n2: "b:2" },
   ],
+  "initial-cluster-token": [["--initial-cluster-token", "t"], ({ engine }) => engine.bootstrapToken, "t"],
   "initial-cluster-state": [["--initial-cluster-state", "existing"], ({ wantsData }) => wantsData, true],
   join: [
     ["--name", "n1", "--listen-peer-urls", "http://127.0.0.1:2", "--join", "http://a:3,http://b:4"],
@@ -449,6 +450,28 @@ const EFFECTS: Readonly<
     ({ serve: { tls } }) => tls?.certNames,
     ["a", "b"],
   ],
+  "client-cert-allowed-uri": [
+    [
+      ...["--listen-client-urls", "https://a:1", "--cert-file", "c", "--key-file", "k", "--trusted-ca-file", "t"],
+      ...["--client-cert-allowed-uri", "spiffe://a/b,spiffe://c/*"],
+    ],
+    ({ serve: { tls } }) => tls?.certUris,
+    ["spiffe://a/b", "spiffe://c/*"],
+  ],
+  "peer-cert-allowed-uri": [
+    [
+      "--listen-peer-urls",
+      "https://a:2",
+      "--peer-cert-file",
+      "c",
+      "--peer-key-file",
+      "k",
+      "--peer-cert-allowed-uri",
+      "spiffe://a/b",
+    ],
+    ({ engine }) => engine.peer?.tls?.certUris,
+    ["spiffe://a/b"],
+  ],
   "peer-cert-allowed-hostname": [
     [
       ...["--listen-peer-urls", "https://10.0.0.1:2", "--peer-cert-file", "c", "--peer-key-file", "k"],
@@ -557,6 +580,7 @@ const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
   cors: "a web page cannot use the server unless it is named",
   "initial-advertise-peer-urls": "a single member does not listen for others",
   "initial-cluster": "a single member does not listen for others",
+  "initial-cluster-token": "clusters get random ids, so none is needed",
   "listen-peer-urls": "a single member does not listen for others",
   "listen-client-urls": "it is the same address without a name",
   "advertise-client-urls": "it is the address at which the server listens",
@@ -671,7 +695,7 @@ test("a certificate that no listener uses causes a warning", () => {
     /^warn cert-file changes nothing: no URL of listen-client-urls says https$/,
   );
   const peer = ["--listen-peer-urls", "http://127.0.0.1:2", "--peer-cert-file", "c", "--peer-key-file", "k"];
-  assert.match(remarksOf(...peer), /^warn peer-cert-file changes nothing/);
+  assert.match(remarksOf(...peer), /^warn peer-cert-file protects nothing yet/);
 });
 
 test("members that dial with client certificates get a warning if clients have certificates of the same authority", () => {

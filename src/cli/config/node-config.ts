@@ -72,6 +72,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
       peer,
       // A member that was founded knows its list. The setting may have changed since.
       bootstrap: peer === undefined || isFounded || wantsData || join !== undefined ? undefined : members,
+      bootstrapToken: settings.text("initial-cluster-token") || undefined,
       join,
       role: settings.flag("learner") ? "learner" : undefined,
       ifWiped: replaces ? "replace" : undefined,

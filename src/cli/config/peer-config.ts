@@ -31,9 +31,15 @@ export function peerOf(
   const [rule] = Object.entries(rules).find(([, value]) => value !== undefined) ?? [];
   const isSecure = urls.some((url) => url.isSecure);
   if (isSecure && !urls.every((url) => url.isSecure))
-    throw usageError("listen-peer-urls: use https for all of them, or for none");
-  const isOwn = isSecure && isOwnWanted(settings, "peer-auto-tls", "peer-cert-file");
+    throw usageError(
+      "listen-peer-urls: use https for all of them, or for none. With peer-cert-file, an http URL accepts TLS too",
+    );
   const joinKey = joinKeysOf(settings);
+  // As with etcd, a member with a certificate and an http URL can reach members that have switched to https.
+  const optional =
+    !isSecure && joinKey === undefined && [...urls, ...advertised].every(({ scheme }) => scheme.startsWith("http"));
+  const usesTls = isSecure || optional;
+  const isOwn = usesTls && isOwnWanted(settings, "peer-auto-tls", "peer-cert-file");
   checkOneOf("join-key-file", joinKey, "peer-cert-file", cert);
   if (isSecure && cert === undefined && !isOwn && joinKey === undefined)
     throw usageError("listen-peer-urls says https: peer-cert-file, peer-key-file and peer-trusted-ca-file are needed");
@@ -44,20 +50,22 @@ export function peerOf(
     throw usageError(
       "peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file and peer-key-file",
     );
-  if (isOwn && !settings.flag("insecure"))
+  if (isOwn && isSecure && !settings.flag("insecure"))
     settings.warn(
       "peer-auto-tls encrypts links, but every machine that reaches listen-peer-urls can rewrite all data. `d-engine certs create` makes certificates that keep others out",
     );
-  if (!isSecure && cert !== undefined) settings.warn("peer-cert-file changes nothing: listen-peer-urls does not say https");
+  if (!isSecure && cert !== undefined)
+    settings.warn("peer-cert-file protects nothing yet: the peer port accepts plaintext until listen-peer-urls says https");
   if (joinKey === undefined) warnOfOpen(settings, "listen-peer-urls", urls);
   const isAlone = members === undefined || Object.keys(members).length === 1;
+  const migrating = optional ? { optional } : {};
   const peer: PeerOptions = {
     listen: addressesOf(urls),
     advertise: advertised.length === 0 ? undefined : isAlone ? dialable(addressesOf(advertised)) : addressesOf(advertised),
     tls: isOwn
-      ? { cert: TO_BE_MADE, key: TO_BE_MADE, rejectUnauthorized: false }
-      : isSecure && cert !== undefined && key !== undefined
-        ? { cert, key, ca, client, ...rules }
+      ? { cert: TO_BE_MADE, key: TO_BE_MADE, rejectUnauthorized: false, ...migrating }
+      : usesTls && cert !== undefined && key !== undefined
+        ? { cert, key, ca, client, ...rules, ...migrating }
         : undefined,
     joinKey,
     // The log has already warned of this URL.
@@ -102,7 +110,7 @@ function clientOf(settings: SettingsReader, own: string | undefined): NonNullabl
       "peer-client-cert-file is given: peer-cert-file is needed too, which this member shows to those that connect to it",
     );
   const ca = settings.text("peer-trusted-ca-file");
-  const isLimited = (settings.list("peer-cert-allowed-cn") ?? settings.list("peer-cert-allowed-hostname")) !== undefined;
+  const isLimited = ["cn", "hostname", "uri"].some((kind) => namesOf(settings, `peer-cert-allowed-${kind}`) !== undefined);
   if (ca !== undefined && ca === settings.text("trusted-ca-file") && !isLimited)
     settings.warn(
       "peer-client-cert-file lets in everybody who has a certificate for clients from this authority, also your clients. Each of them could rewrite all data. Give peer-cert-allowed-cn, or use another authority for members",
@@ -113,14 +121,17 @@ function clientOf(settings: SettingsReader, own: string | undefined): NonNullabl
 const SETTING_OF_RULE: Readonly<Record<string, string>> = {
   certHosts: "peer-cert-allowed-hostname",
   certNames: "peer-cert-allowed-cn",
+  certUris: "peer-cert-allowed-uri",
   crl: "peer-crl-file",
 };
 
-function rulesOf(settings: SettingsReader): Pick<NonNullable<PeerOptions["tls"]>, "certHosts" | "certNames" | "crl"> {
+function rulesOf(
+  settings: SettingsReader,
+): Pick<NonNullable<PeerOptions["tls"]>, "certHosts" | "certNames" | "certUris" | "crl"> {
   const certHosts = namesOf(settings, "peer-cert-allowed-hostname");
   const certNames = namesOf(settings, "peer-cert-allowed-cn");
   checkOneOf("peer-cert-allowed-cn", certNames, "peer-cert-allowed-hostname", certHosts);
-  return { certHosts, certNames, crl: settings.text("peer-crl-file") };
+  return { certHosts, certNames, certUris: namesOf(settings, "peer-cert-allowed-uri"), crl: settings.text("peer-crl-file") };
 }
 
 /** Returns undefined if every name is allowed. */

@@ -81,6 +81,12 @@ const ACTING: readonly Setting[] = [
     help: "Names all members of a new cluster. Give the same to each. It is ignored if there are data already",
   },
   {
+    name: "initial-cluster-token",
+    kind: "text",
+    value: "TOKEN",
+    help: "Distinguishes a new cluster from an old one at the same addresses. Give the same to each member",
+  },
+  {
     name: "join",
     kind: "list",
     value: "URLS",
@@ -233,6 +239,12 @@ const ACTING: readonly Setting[] = [
     help: "Accepts only clients whose certificate has one of these common names",
   },
   {
+    name: "client-cert-allowed-uri",
+    kind: "list",
+    value: "URIS",
+    help: "Accepts only clients whose certificate has one of these URIs, such as SPIFFE IDs. PREFIX/* matches all below it",
+  },
+  {
     name: "client-crl-file",
     kind: "text",
     value: "FILE",
@@ -328,6 +340,12 @@ const ACTING: readonly Setting[] = [
     kind: "list",
     value: "NAMES",
     help: "Accepts only members whose certificate has one of these common names",
+  },
+  {
+    name: "peer-cert-allowed-uri",
+    kind: "list",
+    value: "URIS",
+    help: "Accepts only members whose certificate has one of these URIs, and needs no host name in it. PREFIX/* matches all below it",
   },
   {
     name: "peer-crl-file",
@@ -496,9 +514,6 @@ const OFF: readonly string[] = ["false"];
 const ON: readonly string[] = ["true"];
 
 const IDLE: readonly Setting[] = [
-  ...idle("each cluster gets a random id when it is founded", "text", {
-    "initial-cluster-token": NONE,
-  }),
   ...idle("the log is part of the data directory, and its size decides when it is cut", "text", {
     "snapshot-count": NONE,
     "snapshot-catchup-entries": NONE,

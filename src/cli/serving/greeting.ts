@@ -27,7 +27,7 @@ const ONE_FRONT_END = "only one front end runs: more need Linux, Node 22.12 or l
 
 export function greet(world: World, log: ServerLog, greeting: Greeting): void {
   const { engine, settings, dataDir, syncMs, server, metrics } = greeting;
-  const clients = urlsOf(greeting);
+  const clients = clientUrlsOf(settings, server);
   const members = settings.engine.peer?.listen;
   const { frontEnds } = server;
   const isShort = (settings.serve.frontEnds ?? 1) > 1 && frontEnds === 1;
@@ -69,7 +69,7 @@ export function greet(world: World, log: ServerLog, greeting: Greeting): void {
  * Returns the URLs at which the server listens for clients, in the order of the settings. They
  * have the ports that the system chose.
  */
-function urlsOf({ settings, server }: Greeting): readonly string[] {
+export function clientUrlsOf(settings: NodeConfig, server: Server): readonly string[] {
   return server.addresses.map((address, i) => {
     const scheme = /^https?/.exec(settings.serve.listen?.[i] ?? "")?.[0];
     return scheme === undefined ? address : `${scheme}://${address}`;

@@ -7,7 +7,7 @@ import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../errors.ts";
 import { listenAt } from "../../host/node-listening.ts";
-import { parsePlace } from "../../server/listen-addresses.ts";
+import { parsePlace, sharePort, type ListenPlace } from "../../server/listen-addresses.ts";
 import { formatAddress, type Address } from "../../host/address.ts";
 import type { NodeConfig } from "../config/node-config.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -25,15 +25,16 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
     ["listen-metrics-urls", metrics],
     ["listen-peer-urls", engine.peer?.listen.split(",") ?? []],
   ];
-  const taken = new Map<string, string>();
+  const taken = new Map<string, readonly [setting: string, place: ListenPlace]>();
   for (const [setting, texts] of asked) {
     for (const text of texts) {
       const place = parsePlace(text, false);
       if (place?.kind !== "tcp" || place.port === 0) continue;
       const shown = formatAddress(place);
-      const other = taken.get(shown);
+      const [other, its] = taken.get(shown) ?? [];
+      if (other === setting && setting === "listen-client-urls" && sharePort(place, its!)) continue;
       if (other !== undefined) throw new ExitError(EXIT.usage, `${setting}: ${shown} is in ${other} already`);
-      taken.set(shown, setting);
+      taken.set(shown, [setting, place]);
       // oxlint-disable-next-line no-await-in-loop -- the next one may be the same port at another address
       await tryPort(place, until).catch((error: unknown) => {
         throw listenFailure(error, setting, shown);

@@ -37,7 +37,9 @@ test("the log is text on a terminal and JSON elsewhere, unless a format is given
   }
   for (const lines of [logged(undefined, false), logged("json", true)]) {
     const [first = {}, second = {}] = lines.map((line) => JSON.parse(line) as Readonly<Record<string, unknown>>);
-    assert.deepEqual([first["level"], first["message"], first["name"], first["term"]], ["info", "opened", "n1", 3]);
+    assert.deepEqual([first["level"], first["msg"], first["name"], first["term"]], ["info", "opened", "n1", 3]);
+    assert.deepEqual(Object.keys(first), ["level", "ts", "caller", "name", "term", "msg"], "the keys of etcd's log");
+    assert.match(String(first["ts"]), /^\d{4}-\d\d-\d\dT[\d:.]+Z$/);
     assert.equal(second["level"], "warn");
   }
 });

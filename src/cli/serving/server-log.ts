@@ -55,10 +55,11 @@ export function createServerLog(world: World, settings: Pick<NodeConfig, "logLev
   const logger = pino(
     {
       level: settings.logLevel,
-      base: {},
-      timestamp: pino.stdTimeFunctions.isoTime,
+      // The keys are those of etcd's log, so that existing parsers and alerts work.
+      base: { caller: "d-engine" },
+      timestamp: () => `,"ts":"${new Date().toISOString()}"`,
       formatters: { level: (level) => ({ level }) },
-      messageKey: "message",
+      messageKey: "msg",
     },
     { write: (line: string) => writeLine(line.replace(/\n$/, "")) },
   );

@@ -18,7 +18,7 @@ import type { NodeConfig } from "../config/node-config.ts";
 import { withOwnCertificates } from "../config/auto-tls.ts";
 import { readConfig } from "../config/read-config.ts";
 import { EXIT, ExitError, exitOf, type ExitCode } from "../exit.ts";
-import { greet } from "./greeting.ts";
+import { clientUrlsOf, greet } from "./greeting.ts";
 import { openMetricsListeners, type MetricsListeners } from "./metrics-listeners.ts";
 import { notifyReady } from "./systemd-notify.ts";
 import { followRecoveryRequests } from "./recovery-requests.ts";
@@ -122,8 +122,9 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   const engine = await openEngine({
     ...settings.engine,
     log: ({ level, message, fields }: LogRecord) => {
-      const { reason } = fields;
-      log.write(level, inSettings(message), typeof reason === "string" ? { ...fields, reason: inSettings(reason) } : fields);
+      const translated = { ...fields };
+      for (const key of ["reason", "otherSays"]) if (typeof fields[key] === "string") translated[key] = inSettings(fields[key]);
+      log.write(level, inSettings(message), translated);
     },
   }).finally(() => optimiseLate(false));
   const renewing = setInterval(() => {
@@ -145,7 +146,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
       log.write("warn", "the disk is slow: each write waits for a sync", { syncMs: Math.round(syncMs * 100) / 100 });
     const recover = async (): Promise<void> =>
       isKept ? followRecoveryRequests(engine, dataDir, log, closing.signal) : undefined;
-    announceReady(engine, { addresses: server.addresses, recover }, log, world);
+    announceReady(engine, { urls: clientUrlsOf(settings, server), recover }, log, world);
     await ended(engine, world.signal);
     leave = settings.leavesOnStop;
     log.write("info", "closing: calls under way end, then leadership is handed over; a second signal ends it at once");
@@ -176,14 +177,19 @@ function rereadAtHangup(engine: Engine, log: ServerLog, world: World): void {
  */
 function announceReady(
   engine: Engine,
-  { addresses, recover }: { readonly addresses: readonly string[]; readonly recover: () => Promise<void> },
+  { urls, recover }: { readonly urls: readonly string[]; readonly recover: () => Promise<void> },
   log: ServerLog,
   world: World,
 ): void {
+  const addressOf = (url: string): string => url.replace(/^https?:\/\//, "");
   engine.waitReady({ timeoutMs: Number.POSITIVE_INFINITY, signal: world.signal }).then(
     async () => {
       await recover();
-      log.write("info", "ready to serve client requests", { addresses: addresses.join(", ") });
+      log.write("info", "ready to serve client requests", { addresses: urls.map(addressOf).join(", ") });
+      for (const url of urls) {
+        const how = /^(?:https|unixs):/.test(url) ? "securely" : "insecurely";
+        log.write("info", `serving client traffic ${how}`, { address: addressOf(url) });
+      }
       notifyReady(world, log);
     },
     () => {}, // The server ends before it is ready. The reason is logged elsewhere.
@@ -196,7 +202,7 @@ async function ended(engine: Engine, signal: AbortSignal): Promise<void> {
     for await (const state of engine.stateChanges({ signal })) {
       if (state.kind === "failed")
         throw new ExitError(EXIT.refused, `this member has failed: ${state.error.message}`, { cause: state.error });
-      if (state.kind === "removed") throw new ExitError(EXIT.refused, "this member was removed from its cluster");
+      if (state.kind === "removed") throw new ExitError(EXIT.refused, "the member has been permanently removed from the cluster");
     }
   } catch (error) {
     if (!signal.aborted) throw error;

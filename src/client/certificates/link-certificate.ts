@@ -16,6 +16,8 @@ const KNOWN: ReadonlySet<string> = new Set([
   "client",
   "certNames",
   "certHosts",
+  "certUris",
+  "optional",
   "serverName",
   "rejectUnauthorized",
 ]);
@@ -56,6 +58,18 @@ export interface TlsOptions {
    * accepted.
    */
   readonly certHosts?: readonly string[] | undefined;
+  /**
+   * Another member's certificate must have one of these URIs, such as the SPIFFE ID
+   * "spiffe://example.org/d-engine". One that ends in "/*" matches every URI below it. Certificates
+   * then need no host name, unless `serverName` is set. By default any URI is accepted.
+   */
+  readonly certUris?: readonly string[] | undefined;
+  /**
+   * With true, this member also accepts plaintext connections, and falls back to plaintext for members
+   * without TLS. It protects nothing, and is the intermediate step when a running cluster enables or
+   * disables TLS. Beyond loopback it needs `insecure: true`. The default is false.
+   */
+  readonly optional?: boolean | undefined;
   /** The name in the others' certificates, if it is not the host of their address. */
   readonly serverName?: string | undefined;
   /**
@@ -76,22 +90,38 @@ export interface LinkCertificate {
   readonly serverName: string | undefined;
   readonly certNames: readonly string[] | undefined;
   readonly certHosts: readonly string[] | undefined;
+  readonly certUris: readonly string[] | undefined;
+  readonly optional: boolean;
   readonly rejectUnauthorized: boolean;
 }
 
 /** `host` is the one at which other members reach this member. Throws INVALID_ARGUMENT. */
 export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertificate {
   checkOptions(tls, KNOWN, "peer.tls");
-  const { cert, key, ca, crl, client, certNames, certHosts, serverName, rejectUnauthorized = true } = tls;
+  const {
+    cert,
+    key,
+    ca,
+    crl,
+    client,
+    certNames,
+    certHosts,
+    certUris,
+    serverName,
+    rejectUnauthorized = true,
+    optional = false,
+  } = tls;
   if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
     throw invalidArgument("peer.tls.serverName", `it must be a host name, not ${describeValue(serverName)}`);
   checkFlag(rejectUnauthorized, "peer.tls.rejectUnauthorized");
   checkCertNames(certNames, "peer.tls.certNames");
   checkCertNames(certHosts, "peer.tls.certHosts");
-  if (!rejectUnauthorized && (crl ?? certNames ?? certHosts) !== undefined)
+  checkCertUris(certUris, "peer.tls.certUris");
+  checkFlag(optional, "peer.tls.optional");
+  if ((optional || !rejectUnauthorized) && (crl ?? certNames ?? certHosts ?? certUris) !== undefined)
     throw invalidArgument(
-      "peer.tls.rejectUnauthorized",
-      "false lets everybody in: crl, certNames and certHosts would change nothing",
+      optional ? "peer.tls.optional" : "peer.tls.rejectUnauthorized",
+      `${optional} lets everybody in: crl, certNames, certHosts and certUris would change nothing`,
     );
   const source: CertificateSource = {
     option: "peer.tls",
@@ -101,7 +131,7 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
     crl,
     isOfOwnAuthority: rejectUnauthorized,
     uses: !rejectUnauthorized ? [] : client === undefined ? ["server", "client"] : ["server"],
-    host: rejectUnauthorized ? (serverName ?? host) : undefined,
+    host: rejectUnauthorized ? (serverName ?? (certUris === undefined ? host : undefined)) : undefined,
   };
   return {
     source,
@@ -110,6 +140,8 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
     serverName,
     certNames,
     certHosts,
+    certUris,
+    optional,
     rejectUnauthorized,
   };
 }
@@ -143,6 +175,17 @@ export function checkCertNames(names: readonly string[] | undefined, argument: s
     throw invalidArgument(argument, `it must be a list of names, not ${describeValue(names)}`);
 }
 
+/** Throws INVALID_ARGUMENT for anything but a list of URIs, each of which may end in "/*". */
+export function checkCertUris(uris: readonly string[] | undefined, argument: string): void {
+  checkCertNames(uris, argument);
+  const invalid = uris?.find((uri) => !/^[a-z][a-z\d+.-]*:(?:\/\/)?[^\s*/][^\s*]*?(?:\/\*)?$/i.test(uri));
+  if (invalid !== undefined)
+    throw invalidArgument(
+      argument,
+      `${JSON.stringify(invalid)} is not a URI such as spiffe://example.org/name or spiffe://example.org/path/*`,
+    );
+}
+
 /** Returns the options for the transport. */
 export function linkTls({
   current,
@@ -150,16 +193,19 @@ export function linkTls({
   serverName,
   certNames: names,
   certHosts: hosts,
+  certUris: uris,
+  optional,
   rejectUnauthorized,
 }: LinkCertificate): TlsConfig {
   const { cert, key, ca, revoked } = current;
-  const rules = certificateRules({ names, hosts, revoked });
+  const rules = certificateRules({ names, hosts, uris, revoked });
   return {
     cert,
     key,
     ca: ca ?? cert,
     client: client === undefined ? undefined : { cert: client.current.cert, key: client.current.key },
     rules,
+    optional,
     serverName,
     rejectUnauthorized,
   };

@@ -178,7 +178,7 @@ test("what could cost the cluster its majority is refused, and nothing is change
 test("a caller at the address for members that TLS refuses is in the log, but not each time", async (context) => {
   const [port] = (await freePorts(1)) as [number];
   const records: LogRecord[] = [];
-  const log = (record: LogRecord): void => void (record.message.startsWith("a caller") && records.push(record));
+  const log = (record: LogRecord): void => void (record.message.startsWith("rejected connection") && records.push(record));
   await open(context, port, { peer: { listen: `127.0.0.1:${port}`, tls: MEMBER_TLS }, log });
   for (let i = 0; i < 5; i++) {
     const caller = connect(port, "127.0.0.1").on("error", () => {});

@@ -59,7 +59,11 @@ function nodeMetrics(node: NodeInspection | undefined): string[] {
   return [
     counter("etcd_server_leader_changes_seen_total", "How many times a new leader was found.", node?.leaderChanges),
     gauge("etcd_server_proposals_pending", pending, node?.proposalsPending),
-    counter("etcd_server_proposals_failed_total", "Batches of writes that were given up.", node?.proposalsFailed),
+    counter(
+      "etcd_server_proposals_failed_total",
+      "Writes that timed out, or were rejected for lack of a quorum or of space.",
+      node?.proposalsFailed,
+    ),
     gauge("etcd_server_quota_backend_bytes", "The quota on the data, in bytes.", node?.dataBytesMax),
     // Etcd's alerts compare this size with the quota. Older dashboards know it by the second name.
     gauge("etcd_mvcc_db_total_size_in_bytes", size, node?.dataBytes),

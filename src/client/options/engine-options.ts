@@ -83,7 +83,7 @@ export interface LimitOptions {
   /**
    * How many logical bytes (docs/formats.md) the keys, values and history may have. Beyond that,
    * writes that make the data grow reject with NO_SPACE. The default is a quarter of the memory
-   * that this process may use beyond the first 96 MiB, and 2 GiB at most. From 1 MiB to 4 GiB are
+   * that this process may use beyond the first 96 MiB, and 2 GiB at most. At most 4 GiB are
    * allowed. Give all members the same, because the limit of the leader decides. A node also
    * checks its own callers' writes against its own limit.
    */
@@ -137,6 +137,12 @@ export interface EngineOptions {
    * this node alone.
    */
   readonly bootstrap?: Readonly<Record<string, string>> | undefined;
+  /**
+   * Distinguishes clusters that are bootstrapped from the same list, as etcd's --initial-cluster-token
+   * does. A member with an empty directory ignores members that run with another token, so a new
+   * cluster can replace an old one at the same addresses. It is neither stored nor a credential.
+   */
+  readonly bootstrapToken?: string | undefined;
   /**
    * The addresses of members ("host:port"), whose cluster a node with a new data directory joins.
    * One that can be reached is enough. The node receives all data as a learner. It becomes a voter
@@ -249,6 +255,7 @@ const KNOWN: ReadonlySet<string> = new Set([
   "name",
   "peer",
   "bootstrap",
+  "bootstrapToken",
   "join",
   "role",
   "ifWiped",
@@ -328,7 +335,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = 100_000, txnOpsMax = TXN_OPS_MAX } = limits;
   const memory = memoryBounds(usableMemory());
   const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
-  checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1 << 20, max: DATA_BYTES_MAX });
+  checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });
   checkNumber(keysMax, "limits.keysMax", { min: 1, max: KEYS_MAX });
   checkChoice(thread, "thread", ["worker", "inline"]);
   // The text "false" counts as true in JavaScript. It must not switch off the syncing of the disk.
@@ -360,6 +367,9 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   checkChoice(options.role, "role", ["voter", "learner"]);
   checkChoice(options.ifWiped, "ifWiped", ["refuse", "replace"]);
   if (bootstrap !== undefined) checkBootstrap(bootstrap, { name, peer });
+  const { bootstrapToken } = options;
+  if (bootstrapToken !== undefined && (typeof bootstrapToken !== "string" || bootstrapToken === ""))
+    throw invalidArgument("bootstrapToken", `it must be a non-empty string, not ${describeValue(bootstrapToken)}`);
   return {
     node: {
       directory,
@@ -367,6 +377,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       defaultName: hostname().slice(0, 255) || "node",
       peer,
       bootstrap,
+      bootstrapToken,
       join,
       staysLearner: options.role === "learner",
       replacesLostDisk: options.ifWiped === "replace",
@@ -410,7 +421,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       keptTtlMsMin: Math.ceil(3 * heartbeatMs),
       log,
       linkCertificate,
-      isLinkSecure: peer?.tls !== undefined,
+      isLinkSecure: peer?.tls !== undefined && linkCertificate?.optional !== true,
       peerAdmission: admissionOf(options.peer),
       audit: resolveAudit(options.audit),
     },
@@ -421,8 +432,8 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
 
 function admissionOf(peer: PeerOptions | undefined): PeerAdmission {
   if (peer === undefined || peer.joinKey !== undefined) return "members";
-  if (peer.tls === undefined || peer.tls.rejectUnauthorized === false) return "anybody";
-  return (peer.tls.certNames ?? peer.tls.certHosts) === undefined ? "authority" : "members";
+  if (peer.tls === undefined || peer.tls.rejectUnauthorized === false || peer.tls.optional === true) return "anybody";
+  return (peer.tls.certNames ?? peer.tls.certHosts ?? peer.tls.certUris) === undefined ? "authority" : "members";
 }
 
 function isRecord(value: unknown): boolean {
@@ -530,6 +541,11 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
       "whoever reaches a peer listener can rewrite the log: beyond loopback it needs tls, a joinKey, or insecure: true",
     );
   }
+  if (isOpen && peer.tls?.optional === true && peer.insecure !== true)
+    throw invalidArgument(
+      "peer.tls.optional",
+      "true lets anybody who reaches the port rewrite the log: that needs insecure: true",
+    );
   if (peer.tls?.rejectUnauthorized === false && peer.insecure !== true)
     throw invalidArgument(
       "peer.tls.rejectUnauthorized",

@@ -105,7 +105,9 @@ async function runRound(context: TestContext, round: number, workload: string, f
   driver.child.stdin!.end(await persistedRequests(members.all[0]!.dataDir));
   const outcome = JSON.parse((await driver.said(/^outcome (.*)\n/m))[1]!) as Outcome;
   const { verdict, operations, failed, staleReads, events, validationMs } = outcome;
-  context.diagnostic(`${operations} operations, ${failed} failed, ${staleReads} stale reads, ${events} watch events; validated in ${validationMs} ms`);
+  context.diagnostic(
+    `${operations} operations, ${failed} failed, ${staleReads} stale reads, ${events} watch events; validated in ${validationMs} ms`,
+  );
   assert.deepEqual(verdict, PASSED, `${JSON.stringify(verdict)}\n${(driver.stdout + driver.stderr).slice(0, 20_000)}`);
   assert.ok(events > 0);
   return outcome;

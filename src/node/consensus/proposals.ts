@@ -157,10 +157,7 @@ export class Proposals implements TurnPart, PendingCalls {
     return this.#batches.size;
   }
 
-  /**
-   * How many batches were given up. Their callers got an error instead of an answer from the
-   * members.
-   */
+  /** The number of writes that failed without a result from the log. The node adds those that it rejects without a quorum. */
   failed = 0;
 
   /** Nothing waits, nothing has to be sent again, and nothing was taken in for other members. */
@@ -522,7 +519,7 @@ export class Proposals implements TurnPart, PendingCalls {
   #fail(sequence: number, error: EngineError): void {
     const batch = this.#batches.get(sequence)!;
     this.#forget(sequence);
-    this.failed++;
+    this.failed += batch.commands;
     this.#options.fail(batch.call, error);
   }
 

@@ -29,6 +29,7 @@ export interface NodeOptions {
    * cluster of this node alone.
    */
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
+  readonly bootstrapToken?: string | undefined;
   /**
    * The addresses of members whose cluster this node joins. It is empty for a node that founds one.
    */

@@ -15,6 +15,8 @@ export interface FoundingQuestion {
   readonly member: MemberRecord;
   /** A digest of its founding list. Members with the same digest mean the same cluster. */
   readonly list: string;
+  /** A digest of its bootstrap token, if it has one. */
+  readonly token?: string | undefined;
   /** The digest of the backup that it begins with, if there is one. */
   readonly backup?: string | undefined;
   /** The highest feature level that it knows (core/levels.ts). */
@@ -45,11 +47,12 @@ export function encodeFoundingQuestion(question: FoundingQuestion): Uint8Array {
 }
 
 export function decodeFoundingQuestion(bytes: Uint8Array): FoundingQuestion | undefined {
-  const { member, list, backup, featureLevel, waitsFor, holds } = decodeFields(bytes);
+  const { member, list, token, backup, featureLevel, waitsFor, holds } = decodeFields(bytes);
   const record = decodeRecord(member);
   if (record === undefined || !isMemberId(list) || !isFeatureLevel(featureLevel) || !isText(waitsFor)) return undefined;
   if ((backup !== undefined && !isText(backup)) || (holds !== undefined && !isMemberId(holds))) return undefined;
-  return { member: record, list, backup, featureLevel, waitsFor, holds };
+  if (token !== undefined && !isMemberId(token)) return undefined;
+  return { member: record, list, ...(token === undefined ? {} : { token }), backup, featureLevel, waitsFor, holds };
 }
 
 export function encodeFoundingAnswer(answer: FoundingAnswer): Uint8Array {

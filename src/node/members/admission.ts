@@ -161,7 +161,8 @@ export class Admission implements TurnPart {
     this.#levels.onRefused(peer, reason);
     const [kind, ...rest] = reason.split(": ");
     const name = raft?.configuration.members.find(({ id }) => id === peer)?.name ?? peer;
-    if (kind === "cluster") this.#foundingReport.onOtherCluster(name, rest.join(": "));
+    // Startup scripts for etcd wait for this error.
+    if (kind === "cluster") this.#foundingReport.onOtherCluster(name, rest.join(": "), "cluster ID mismatch");
     if (kind === "incarnation") this.#foundingReport.onLost(name, rest.join(": "));
     if (kind === "unknown") this.#onDenied(peer);
   }

@@ -85,6 +85,7 @@ export class Enrolment implements NodePart {
       clock,
       random: this.#context.environment.random,
       electionTimeoutMs: this.#context.options.electionTimeoutMs,
+      bootstrapToken: this.#context.options.bootstrapToken,
       ask: (member, question, onAnswer) => {
         this.#context.transport?.ask?.(member.address, question).then(
           (answer) =>

@@ -41,6 +41,11 @@ export function listDigest(list: FoundingList, state: Identity["state"]): string
   return digestOf(`${state === "user" ? "state machine" : "cluster"}\n${lines.sort().join("\n")}`);
 }
 
+/** Returns the form in which members compare bootstrap tokens. */
+export function tokenDigest(token: string | undefined): string | undefined {
+  return token === undefined ? undefined : digestOf(token);
+}
+
 /** Returns 64 bits of FNV-1a as 16 hex digits. */
 function digestOf(text: string): string {
   let hash = 0xcbf29ce484222325n;

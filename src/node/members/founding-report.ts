@@ -8,6 +8,9 @@ import type { NodeContext } from "../context/node-context.ts";
 import { FOUNDING_LIST_MAX, foundingText } from "./founding-list.ts";
 
 const TELL_MS = 5_000;
+const WHY_ALL =
+  "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that " +
+  "one that loses its disk can never vote as if it were new. To start without a member, leave it out of the list and add it later";
 /** The most reports of other lists. More are not written. */
 const TOLD_MAX = 2 * FOUNDING_LIST_MAX;
 
@@ -41,7 +44,7 @@ export class FoundingReport {
 
   #tell(waitsFor: string): void {
     const members = foundingText(this.#context.identity.bootstrap ?? {});
-    this.#log("info", "waits for its cluster, which is founded once all its members are up", { waitsFor, members });
+    this.#log("info", "waits for its cluster, which is founded once all its members are up", { waitsFor, members, why: WHY_ALL });
     this.#context.wake();
   }
 
@@ -54,12 +57,12 @@ export class FoundingReport {
   }
 
   /** Another member has another cluster than this one, or waits for another one. */
-  onOtherCluster(name: string, reason: string): void {
+  onOtherCluster(name: string, reason: string, error?: string): void {
     const isFounded = this.#context.raft !== undefined;
     const message = isFounded
       ? "a member of another cluster was met"
       : "another member was given another founding list or another backup";
-    this.#warnOnce(message, name, reason);
+    this.#warnOnce(message, name, reason, error);
   }
 
   /** Another member has a cluster that knows this one with another data directory. */
@@ -67,13 +70,13 @@ export class FoundingReport {
     this.#warnOnce("another member refuses this one, and knows it with another data directory", name, reason);
   }
 
-  #warnOnce(message: string, other: string, reason: string): void {
+  #warnOnce(message: string, other: string, reason: string, error?: string): void {
     const { name, bootstrap } = this.#context.identity;
     const key = `${other} ${reason}`;
     if (this.#told.has(key) || this.#told.size >= TOLD_MAX) return;
     this.#told.add(key);
     const members = bootstrap === undefined ? {} : { members: foundingText(bootstrap) };
-    this.#log("warn", message, { name, ...members, other, otherSays: reason });
+    this.#log("warn", message, { name, ...members, other, otherSays: reason, ...(error === undefined ? {} : { error }) });
     this.#context.wake();
   }
 }

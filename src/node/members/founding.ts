@@ -47,7 +47,8 @@ import {
   type FoundingAnswer,
   type FoundingQuestion,
 } from "../frames/founding-frames.ts";
-import { foundingMembers, foundingText, listDigest } from "./founding-list.ts";
+import { foundingMembers, foundingText, listDigest, tokenDigest } from "./founding-list.ts";
+import { hasJoined } from "./identity.ts";
 import type { LostDisks } from "./lost-disks.ts";
 
 export interface FoundingOptions {
@@ -55,6 +56,7 @@ export interface FoundingOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly electionTimeoutMs: number;
+  readonly bootstrapToken?: string | undefined;
   /** Asks another member. `onAnswer` is called once. Without an answer, `problem` says why. */
   ask(
     other: { readonly name: string; readonly address: string },
@@ -83,6 +85,7 @@ const PAUSE_MS_MAX = 1_000;
  * one. Its followers wait for it for up to two more.
  */
 const LED_TIMEOUTS = 4;
+const OTHER_TOKEN = "another bootstrapToken";
 
 /**
  * Returns what a new log begins with: the configuration, and the backup if there is one. A cluster
@@ -216,6 +219,9 @@ export class Founding {
         reason: member.name === own.member.name ? `this is ${member.name} itself` : `it waits for ${own.waitsFor}`,
       };
     }
+    // Earlier versions send no token.
+    if (question.token !== undefined && own.token !== undefined && question.token !== own.token)
+      return { kind: "other", reason: `it waits for a cluster with ${OTHER_TOKEN}` };
     const isNews = other.said?.member.incarnation !== member.incarnation || other.said.holds !== question.holds;
     other.said = question;
     if (this.#isFounder) this.#decide();
@@ -235,6 +241,7 @@ export class Founding {
     return {
       member: { id, name, peerAddress: bootstrap![name]!, clientAddresses: [], incarnation, promotable: false },
       list: listDigest(bootstrap!, state),
+      token: tokenDigest(this.#options.bootstrapToken),
       backup: restored?.digest,
       featureLevel: FEATURE_LEVEL,
       waitsFor: describe(this.#identity),
@@ -364,7 +371,7 @@ export class Founding {
 export function answerWaiting(
   context: NodeContext,
   lostDisks: LostDisks,
-  { member, list, holds }: FoundingQuestion,
+  { member, list, token, holds }: FoundingQuestion,
 ): FoundingAnswer {
   const { identity, options, raft } = context;
   if (raft === undefined) return { kind: "wait" };
@@ -379,6 +386,10 @@ export function answerWaiting(
   const own = `this is a member of the cluster ${clusterId}${origin}`;
   if (!isSameList && known?.peerAddress !== member.peerAddress)
     return { kind: "other", reason: ownList === undefined ? own : `${own}, founded as ${foundingText(ownList)}` };
+  // A member that joined was not necessarily given the token of its cluster.
+  const isTokenKnown = options.bootstrapToken !== undefined || !hasJoined(identity);
+  if (token !== undefined && isTokenKnown && token !== tokenDigest(options.bootstrapToken))
+    return { kind: "other", reason: `${own}, and runs with ${OTHER_TOKEN}` };
   const isLed = raft.leader !== undefined;
   if (known === undefined)
     return { kind: "lost", reason: isRecovered ? own : `${own}, of which ${member.name} is no member any more`, isLed };

@@ -24,6 +24,7 @@ export class LinkProblems {
   /** Remembers what was logged of each member since its last connection. */
   readonly #told = new Map<MemberId, Set<string>>();
   readonly #refusedCallers = new RareLines();
+  readonly #connections = new RareLines();
   #timer: Timer | undefined;
   /** One text for each member to which there is no connection. The list is a new one when it changes. */
   texts: readonly string[] = [];
@@ -53,13 +54,22 @@ export class LinkProblems {
     this.refresh();
   }
 
+  /** A peer connection is up. Startup scripts for etcd wait for this line. A flapping peer is logged rarely. */
+  onConnected(peer: MemberId): void {
+    const { environment, post } = this.#context;
+    const times = this.#connections.due(peer, environment.clock.now());
+    const fields = { "remote-peer-id": peer, other: this.#nameOf(peer) ?? peer, times };
+    if (times > 0) post({ kind: "log", level: "info", message: "established TCP streaming connection with remote peer", fields });
+    this.onUp(peer);
+  }
+
   /** The member that has called may not see why it was refused, so it is in the log here. */
   onRefusedCaller({ ip, certificate, problem }: RefusedCaller): void {
     const { environment, post, wake } = this.#context;
     const times = this.#refusedCallers.due(`${ip} ${certificate} ${problem}`, environment.clock.now());
     if (times === 0) return;
     const fields = { ip, ...(certificate === undefined ? {} : { certificate }), problem, times };
-    post({ kind: "log", level: "warn", message: "a caller at the address for members was refused", fields });
+    post({ kind: "log", level: "warn", message: "rejected connection on peer endpoint", fields });
     wake();
   }
 

@@ -5,7 +5,7 @@
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { commonNameOf } from "../../host/certificate-rules.ts";
+import { altNamesOf, commonNameOf } from "../../host/certificate-rules.ts";
 
 /** The names in a certificate that an accepted authority has signed. */
 export interface PeerCertificate {
@@ -54,13 +54,4 @@ class SocketPeer implements CallPeer {
     }
     return this.#certificate;
   }
-}
-
-/** Matches one name of a list. Node.js writes a name as JSON if it has a comma or a quote in it. */
-const ALT_NAME = /([^:,]+):(?:("(?:[^"\\]|\\.)*")|([^,]*))(?:, |$)/gy;
-
-function altNamesOf({ subjectAltName = "" }: X509Certificate): readonly string[] {
-  return [...subjectAltName.matchAll(ALT_NAME)].map(
-    ([, kind, quoted, plain]) => `${kind}:${quoted === undefined ? plain : (JSON.parse(quoted) as string)}`,
-  );
 }

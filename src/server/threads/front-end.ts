@@ -115,7 +115,14 @@ export class FrontEnd {
       const message = "connections are refused: the last file descriptors of the process are kept for the node";
       log("warn", message, { openFilesMax: openFilesMax() ?? 0 });
     });
-    this.#listeners = new Listeners(this.#rpc, { connectionsMax, hasHttp: this.#http1 !== undefined, reserve, strangers });
+    this.#listeners = new Listeners(this.#rpc, {
+      connectionsMax,
+      hasHttp: this.#http1 !== undefined,
+      reserve,
+      strangers,
+      places: options.listen,
+      log,
+    });
     this.#tls = options.tls;
   }
 
