@@ -103,6 +103,7 @@ async function runRound(context: TestContext, round: number, workload: string, f
   await members.close();
   assert.deepEqual(findings, []);
   driver.child.stdin!.end(await persistedRequests(members.all[0]!.dataDir));
+  await driver.ended;
   const outcome = JSON.parse((await driver.said(/^outcome (.*)\n/m))[1]!) as Outcome;
   const { verdict, operations, failed, staleReads, events, validationMs } = outcome;
   context.diagnostic(
@@ -114,16 +115,15 @@ async function runRound(context: TestContext, round: number, workload: string, f
 }
 
 const skip = DRIVER === undefined && "ETCD_ROBUSTNESS names no driver";
-void test("etcd's robustness framework accepts the history of a cluster with faults", { skip }, async (rounds) => {
-  for (let round = 0; round < Number(ROUNDS); round++) {
-    const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
-    await rounds.test(`round ${round + 1}: ${workload}, ${fault}`, { timeout: 600_000 }, async (context) => {
-      const { mutants } = await runRound(context, round, workload, fault);
-      if (round > 0) return;
-      for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
-        assert.match(mutants[name]![check], reason, name);
-        context.diagnostic(`doctored history "${name}": ${check} ${mutants[name]![check].split(" - ")[0]}`);
-      }
-    });
-  }
-});
+for (let round = 0; round < Number(ROUNDS); round++) {
+  const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
+  const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${round + 1}: ${workload}, ${fault}`;
+  void test(title, { skip, timeout: 600_000 }, async (context) => {
+    const { mutants } = await runRound(context, round, workload, fault);
+    if (round > 0) return;
+    for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
+      assert.match(mutants[name]![check], reason, name);
+      context.diagnostic(`doctored history "${name}": ${check} ${mutants[name]![check].split(" - ")[0]}`);
+    }
+  });
+}

@@ -90,6 +90,7 @@ func main() {
 	var persisted []model.EtcdRequest
 	check(json.NewDecoder(input).Decode(&persisted))
 
+	narrowIntervals(reports)
 	config := validate.Config{ExpectRevisionUnique: workload.ExpectUniqueRevision()}
 	run := func(logger *zap.Logger, reports []report.ClientReport) verdict {
 		result := validate.ValidateAndReturnVisualize(logger, config, reports, persisted, validationTimeout)
@@ -99,7 +100,11 @@ func main() {
 	start := time.Now()
 	result.Verdict = run(logger, reports)
 	result.ValidationMs = time.Since(start).Milliseconds()
-	if *withMutants {
+	if result.Verdict != (verdict{"Success", "Success", "Success", "Success"}) {
+		file := must(os.CreateTemp("", "robustness-*.json"))
+		check(json.NewEncoder(file).Encode(map[string]any{"reports": reports, "persisted": persisted}))
+		log.Printf("the history is in %s", file.Name())
+	} else if *withMutants {
 		for name, mutate := range mutants {
 			result.Mutants[name] = mutate(reports, func(doctored []report.ClientReport) verdict { return run(zap.NewNop(), doctored) })
 		}

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/anishathalye/porcupine"
+
+	"go.etcd.io/etcd/tests/v3/robustness/model"
+	"go.etcd.io/etcd/tests/v3/robustness/report"
+)
+
+// Shortens the interval of each successful operation to what its revision implies: it took effect after every operation
+// of an earlier revision was called, and before any of a later revision returned. The linearizability check tries
+// operations in the order of their calls, so it then rarely backtracks, even when slow responses overlap for seconds.
+//
+// This cannot hide a violation: an order that fits the shorter intervals fits the recorded ones.
+func narrowIntervals(reports []report.ClientReport) {
+	byRevision := map[int64][]*porcupine.Operation{}
+	for _, each := range reports {
+		for i, operation := range each.KeyValue {
+			if revision := operation.Output.(model.MaybeEtcdResponse).Revision; revision > 0 {
+				byRevision[revision] = append(byRevision[revision], &each.KeyValue[i])
+			}
+		}
+	}
+	revisions := slices.Sorted(maps.Keys(byRevision))
+	// An operation whose interval would become empty is a violation. It stays as it is, for the check to find.
+	var lastCall int64
+	for _, revision := range revisions {
+		earliest := lastCall + 1
+		for _, operation := range byRevision[revision] {
+			if earliest < operation.Return {
+				operation.Call = max(operation.Call, earliest)
+			}
+			lastCall = max(lastCall, operation.Call)
+		}
+	}
+	var firstReturn int64 = math.MaxInt64
+	for _, revision := range slices.Backward(revisions) {
+		latest := firstReturn
+		for _, operation := range byRevision[revision] {
+			if latest > operation.Call {
+				operation.Return = min(operation.Return, latest)
+			}
+			firstReturn = min(firstReturn, operation.Return)
+		}
+	}
+}
