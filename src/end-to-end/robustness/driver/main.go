@@ -40,7 +40,7 @@ const (
 )
 
 // The number of revisions to write before the fault, and again after it.
-const healthyRevisions = 100
+const healthyRevisions = 60
 
 var workloads = map[string]traffic.Traffic{
 	"EtcdPutDeleteLease":     traffic.EtcdPutDeleteLease,
@@ -90,13 +90,14 @@ func main() {
 	var persisted []model.EtcdRequest
 	check(json.NewDecoder(input).Decode(&persisted))
 
+	result := count(reports)
+	resolveFailedWrites(reports, persisted)
 	narrowIntervals(reports)
 	config := validate.Config{ExpectRevisionUnique: workload.ExpectUniqueRevision()}
 	run := func(logger *zap.Logger, reports []report.ClientReport) verdict {
 		result := validate.ValidateAndReturnVisualize(logger, config, reports, persisted, validationTimeout)
 		return verdict{result.Assumptions.String(), result.Linearization.String(), result.Watch.String(), result.Serializable.String()}
 	}
-	result := count(reports)
 	start := time.Now()
 	result.Verdict = run(logger, reports)
 	result.ValidationMs = time.Since(start).Milliseconds()

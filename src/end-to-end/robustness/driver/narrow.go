@@ -20,7 +20,8 @@ func narrowIntervals(reports []report.ClientReport) {
 	byRevision := map[int64][]*porcupine.Operation{}
 	for _, each := range reports {
 		for i, operation := range each.KeyValue {
-			if revision := operation.Output.(model.MaybeEtcdResponse).Revision; revision > 0 {
+			response := operation.Output.(model.MaybeEtcdResponse)
+			if revision := max(response.Revision, response.PersistedRevision); revision > 0 {
 				byRevision[revision] = append(byRevision[revision], &each.KeyValue[i])
 			}
 		}
