@@ -1,0 +1,65 @@
+/**
+ * Runs etcd's own end-to-end tests against this server: by default those of users and roles, or those that
+ * match D_ENGINE_ETCD_TESTS. docs/compatibility.md lists the known failures, which are skipped. The tests start the program
+ * `etcd` of a folder, which is a script for this server here, and use the real etcdctl.
+ * ETCD_AUTH_TESTS names a copy of their module, in which scripts/install-peers.sh has compiled them.
+ */
+import assert from "node:assert/strict";
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+
+const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
+const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
+/** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
+const SCRIPT = `#!/bin/sh
+if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
+export D_ENGINE_LOG_FORMAT=json D_ENGINE_AUTO_COMPACTION_RETENTION=0
+exec "${process.execPath}" "${MAIN}" serve --bcrypt-cost 4 "$@"
+`;
+
+const MINUTES = PATTERN === undefined ? 9 : 19;
+/** The tests to run in each of the two packages. */
+const WANTED = { common: PATTERN ?? "Auth|^TestUser|Role", e2e: PATTERN ?? "Auth" };
+
+/** Returns the tests in the documented table of failures, as patterns for -test.skip. */
+function knownFailures(): readonly string[] {
+  const page = readFileSync(new URL("../../docs/compatibility.md", import.meta.url), "utf8");
+  const cells = page.match(/^\| `Test[^|]*/gm) ?? [];
+  assert.notEqual(cells.length, 0);
+  return cells
+    .flatMap((cell) => cell.match(/Test[\w/*]+/g) ?? [])
+    .map((name) => name.replaceAll("*", ".*").replaceAll(/[^/]+/g, "^$&$$"));
+}
+
+for (const [folder, wanted] of Object.entries(WANTED)) {
+  const skip =
+    (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS and NEWEST_ETCDCTL name no tests and no etcdctl";
+  void test(`etcd's own tests pass: ${folder}`, { skip, timeout: MINUTES * 60_000 }, async (context) => {
+    const programs = temporaryDirectory(context);
+    writeFileSync(path.join(programs, "etcd"), SCRIPT, { mode: 0o755 });
+    symlinkSync(NEWEST_ETCDCTL!, path.join(programs, "etcdctl"));
+    // Some tests leave a data directory where they run, and all look for ../fixtures.
+    const cwd = path.join(programs, folder);
+    mkdirSync(cwd);
+    symlinkSync(path.join(MODULE!, "fixtures"), path.join(programs, "fixtures"));
+    const flags = [
+      "-test.v",
+      `-test.timeout=${MINUTES - 1}m`,
+      `-test.run=${wanted}`,
+      `-test.skip=${knownFailures().join("|")}`,
+      `-bin-dir=${programs}`,
+    ];
+    const tests = new Program(context, flags, { command: [path.join(MODULE!, folder, "auth-tests")], cwd });
+    const code = await tests.ended;
+    const named = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
+    context.diagnostic(
+      `${named("PASS").length} of etcd's tests have passed, and ${named("SKIP").length} have skipped themselves`,
+    );
+    assert.deepEqual([code, named("FAIL")], [0, []], tests.stdout.slice(-20_000));
+    // A pattern may match tests of only one package.
+    if (PATTERN === undefined) assert.notEqual(named("PASS").length, 0);
+  });
+}
