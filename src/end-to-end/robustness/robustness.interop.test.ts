@@ -98,6 +98,9 @@ async function runRound(context: TestContext, round: number, workload: string, f
   // The fault outlasts the election timeout.
   else assert.ok(await new Faults(members, { random, note }).inject(fault, random.between(2_000, 3_500)));
   driver.child.stdin!.write("\n");
+  // The driver has its own timeouts, which say what is missing.
+  while (!driver.stdout.includes("recorded\n") && driver.child.exitCode === null)
+    await sleep(100, undefined, { signal: context.signal });
   await driver.said(/^recorded$/m);
 
   await members.close();

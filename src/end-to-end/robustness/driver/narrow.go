@@ -48,4 +48,28 @@ func narrowIntervals(reports []report.ClientReport) {
 			firstReturn = min(firstReturn, operation.Return)
 		}
 	}
+	delayCompactions(reports)
+}
+
+// A compaction has no revision in the model. It took effect after every successful read of a revision that it discards.
+func delayCompactions(reports []report.ClientReport) {
+	var reads, compactions []*porcupine.Operation
+	for _, each := range reports {
+		for i, operation := range each.KeyValue {
+			response := operation.Output.(model.MaybeEtcdResponse)
+			if response.Compact != nil {
+				compactions = append(compactions, &each.KeyValue[i])
+			} else if response.Range != nil && operation.Input.(model.EtcdRequest).Range.Revision != 0 {
+				reads = append(reads, &each.KeyValue[i])
+			}
+		}
+	}
+	for _, compaction := range compactions {
+		kept := compaction.Input.(model.EtcdRequest).Compact.Revision
+		for _, read := range reads {
+			if read.Input.(model.EtcdRequest).Range.Revision < kept && read.Call+1 < compaction.Return {
+				compaction.Call = max(compaction.Call, read.Call+1)
+			}
+		}
+	}
 }
