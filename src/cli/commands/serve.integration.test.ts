@@ -315,13 +315,13 @@ test("every line of a JSON log is JSON, even if the server does not start", { ti
   program.child.kill("SIGTERM");
   assert.equal(await program.ended, EXIT.done);
   const lines = parsed(program.stderr);
-  for (const { level, time, message } of lines)
+  for (const { level, ts: time, msg: message } of lines)
     assert.ok(
       ["info", "warn"].includes(String(level)) && !Number.isNaN(Date.parse(String(time))) && message !== "",
       program.stderr,
     );
   assert.match(String(lines[0]?.["msg"]), /^snapshot-count \(flag\) changes nothing/);
-  assert.ok(lines.some(({ message, clients }) => message === "serving" && clients === `http://${address}`));
+  assert.ok(lines.some(({ msg, clients }) => msg === "serving" && clients === `http://${address}`));
   for (const args of [
     ["--nmae", "x"],
     ["--cert-file", "x"],
