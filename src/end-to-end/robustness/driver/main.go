@@ -91,6 +91,7 @@ func main() {
 	check(json.NewDecoder(input).Decode(&persisted))
 
 	result := count(reports)
+	persisted = withoutIneffective(persisted)
 	resolveFailedWrites(reports, persisted)
 	narrowIntervals(reports)
 	config := validate.Config{ExpectRevisionUnique: workload.ExpectUniqueRevision()}

@@ -55,6 +55,19 @@ func resolveFailedWrites(reports []report.ClientReport, persisted []model.EtcdRe
 	}
 }
 
+// Returns the requests without the transactions that changed nothing. Their failed operations were dropped, so the
+// framework would match them to another operation on the same key, and derive a false order from that.
+func withoutIneffective(persisted []model.EtcdRequest) (effective []model.EtcdRequest) {
+	state := must(model.NewReplay(persisted).StateForRevision(1))
+	for _, request := range persisted {
+		before := state.Revision
+		if state, _ = state.Step(request); request.Type != model.Txn || state.Revision != before {
+			effective = append(effective, request)
+		}
+	}
+	return effective
+}
+
 func isFailedWrite(operation porcupine.Operation) bool {
 	request := operation.Input.(model.EtcdRequest)
 	return operation.Output.(model.MaybeEtcdResponse).Error != "" && request.Type != model.Compact && !request.IsRead()
