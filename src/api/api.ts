@@ -61,7 +61,7 @@ export function createApi(
         { backend, logins },
         { operation: name, kind, rule, handler: (handlers as Record<string, CallerHandler>)[name]! },
       );
-      return (request, call) => guard.serve(request, call as CallContext);
+      return { handler: (request, call) => guard.serve(request, call as CallContext), isProtected: rule.judging !== "open" };
     };
     return servedMethods(service, guarded, path);
   };

@@ -31,7 +31,8 @@ import type { EngineContext } from "../client/calls/call-context.ts";
 import type { Client } from "../client/client.ts";
 import { createUserClient } from "../client/opening/user-client.ts";
 import type { WatchRights } from "../client/watches/judged-watch.ts";
-import type { Caller } from "../core/kv/accounts/caller.ts";
+import { ANONYMOUS, type Caller } from "../core/kv/accounts/caller.ts";
+import { auditDenial } from "../client/auth/audited-calls.ts";
 import { LocalMaintenance } from "../client/cluster/maintenance.ts";
 
 /**
@@ -239,6 +240,11 @@ export class Backend {
     const watch = new BackendWatch(this.watches, order, sink, caller && this.contextOf(caller).calls);
     watch.open();
     return watch;
+  }
+
+  /** Writes an audit record for a request that was denied before it was decoded. Ignores other errors. */
+  auditUndecoded(address: string, error: unknown): void {
+    auditDenial(this.#internals.context.audit, { caller: { ...ANONYMOUS, address }, operation: "Request", needs: [] }, error);
   }
 
   /** Resolves with a status that names no user and no prefix. */

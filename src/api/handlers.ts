@@ -3,9 +3,10 @@
  * methods that the rpc layer and the JSON gateway call.
  */
 import type { CallContext, DuplexStream, Later, LongMessage, Method, MethodKind, ResponseStream } from "../rpc/index.ts";
-import { malformedRequest } from "./etcd-errors.ts";
+import { etcdError, malformedRequest } from "./etcd-errors.ts";
 import { decodePutRequest, decodeRangeRequest } from "./codec/hot-requests.ts";
-import { decodeProto, encodeProto, REQUEST_ELEMENTS_MAX } from "./codec/message-codec.ts";
+import { decodeProto, encodeProto } from "./codec/message-codec.ts";
+import { requestFieldsMax, TooManyFields } from "./codec/request-limits.ts";
 import type { ProtoMessage, MessageInit, MessageName } from "./schema/messages.ts";
 import { gatewayPathsOf, type MethodRow, type ServiceName } from "./schema/services.ts";
 import { SERVICES } from "./schema/tables.ts";
@@ -39,6 +40,8 @@ export interface ServedMethod {
   readonly kind: MethodKind;
   readonly request: MessageName;
   readonly response: MessageName;
+  /** False if the method never checks credentials. */
+  readonly isProtected: boolean;
   /** The paths of the JSON gateway. */
   readonly paths: readonly string[];
   // oxlint-disable-next-line typescript/no-explicit-any -- the same
@@ -51,21 +54,21 @@ export interface ServedMethod {
  */
 export function servedMethods(
   service: ServiceName,
-  guarded: (name: string, kind: MethodKind) => ServedMethod["handler"],
+  guarded: (name: string, kind: MethodKind) => Pick<ServedMethod, "handler" | "isProtected">,
   path: string = service,
 ): ServedMethod[] {
   const rows = SERVICES[service] as Readonly<Record<string, MethodRow>>;
   return Object.entries(rows).map(([name, [kind, request, response]]): ServedMethod => {
     const requestName = request as MessageName;
     const responseName = response as MessageName;
-    const decode =
-      DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes, REQUEST_ELEMENTS_MAX));
+    const fieldsMax = requestFieldsMax(requestName);
+    const decode = DECODERS[requestName] ?? ((bytes: Uint8Array): unknown => decodeProto(requestName, bytes, fieldsMax));
     return {
       kind,
       request: requestName,
       response: responseName,
       paths: gatewayPathsOf(service, name),
-      handler: guarded(name, kind),
+      ...guarded(name, kind),
       method: {
         path: `/${path}/${name}`,
         kind,
@@ -74,7 +77,8 @@ export function servedMethods(
           try {
             return decode(bytes);
           } catch (error) {
-            throw malformedRequest(error);
+            const isLongTxn = error instanceof TooManyFields && requestName === "etcdserverpb.TxnRequest";
+            throw isLongTxn ? etcdError("tooManyOps") : malformedRequest(error);
           }
         },
         encodeResponse: (answer) => (answer instanceof Uint8Array ? answer : encodeProto(responseName, answer)),

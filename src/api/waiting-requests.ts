@@ -14,18 +14,22 @@ const FREE_BYTES = 4_096;
 
 /** Each front end has one. */
 export class WaitingRequests {
-  readonly #room: AnswerRoom;
+  /** Separate budgets, so that unauthenticated clients cannot exhaust that of users. */
+  readonly #ofUsers: AnswerRoom;
+  readonly #ofOthers: AnswerRoom;
 
   constructor(bytesMax: number) {
-    this.#room = new AnswerRoom(bytesMax);
+    this.#ofUsers = new AnswerRoom(bytesMax);
+    this.#ofOthers = new AnswerRoom(bytesMax);
   }
 
   /** Counts a request, or throws RESOURCE_EXHAUSTED. Returns a function that must be called once. */
-  keep(request: unknown, { requestBytes = 0 }: CallContext): () => void {
+  keep(request: unknown, { requestBytes = 0 }: CallContext, isOfUser = false): () => void {
+    const room = isOfUser ? this.#ofUsers : this.#ofOthers;
     const bytes = requestBytes + ELEMENT_BYTES * elementsOf(request);
     if (bytes <= FREE_BYTES) return () => {};
-    if (!this.#room.keep(bytes)) throw etcdError("tooManyRequests");
-    return () => this.#room.give(bytes);
+    if (!room.keep(bytes)) throw etcdError("tooManyRequests");
+    return () => room.give(bytes);
   }
 }
 

@@ -8,8 +8,8 @@ import { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../client/
 
 /** The number of gRPC's codes, from OK to UNAUTHENTICATED. */
 const CODES = 17;
-/** The places that do not belong to a method: bytes received and bytes sent. */
-const COMMON = 2;
+/** The places that do not belong to a method: bytes received, bytes sent, and evictions. */
+const COMMON = 3;
 const BUCKETS = CALL_TIME_BUCKETS_MS.length + 1;
 /**
  * The places of one method: calls that have begun, calls that have ended by their code, calls that
@@ -55,6 +55,14 @@ export class CallCounts {
 
   sent(bytes: number): void {
     this.#own[1]! += bytes;
+  }
+
+  evicted(): void {
+    this.#own[2]!++;
+  }
+
+  get evictions(): number {
+    return this.#sum(2);
   }
 
   get receivedBytes(): number {

@@ -4,26 +4,36 @@
  */
 import type { Socket } from "node:net";
 import type { Server } from "node:tls";
+import { FairShare, type Share } from "../host/fair-share.ts";
 import { descriptorOf } from "./open-files.ts";
 
 export class Handshakes {
   /** The raw sockets by their descriptors, which the secure sockets have, too. */
-  readonly #sockets = new Map<number, Socket>();
+  readonly #sockets = new Map<number, { readonly socket: Socket; readonly share: Share }>();
 
-  constructor(server: Server) {
+  /** Beyond `countMax`, a handshake is evicted, so that idle connections cannot take all of the listener's slots. */
+  constructor(server: Server, countMax: number = Number.POSITIVE_INFINITY) {
+    const budget = new FairShare(countMax);
     server.on("connection", (socket: Socket) => {
       const descriptor = descriptorOf(socket);
       if (descriptor < 0) return;
-      this.#sockets.set(descriptor, socket);
+      const share = budget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
+      this.#sockets.set(descriptor, { socket, share });
       socket.once("close", () => {
-        if (this.#sockets.get(descriptor) === socket) this.#sockets.delete(descriptor);
+        share.release();
+        if (this.#sockets.get(descriptor)?.socket === socket) this.#sockets.delete(descriptor);
       });
+      share.grow(1);
     });
-    server.on("secureConnection", (socket) => this.#sockets.delete(descriptorOf(socket)));
+    server.on("secureConnection", (socket) => {
+      const descriptor = descriptorOf(socket);
+      this.#sockets.get(descriptor)?.share.release();
+      this.#sockets.delete(descriptor);
+    });
   }
 
   /** Ends the connections. */
   end(): void {
-    for (const socket of this.#sockets.values()) socket.destroy();
+    for (const { socket } of this.#sockets.values()) socket.destroy();
   }
 }

@@ -132,7 +132,7 @@ export class Listeners {
       if (code.startsWith("ERR_SSL")) this.#logRejection(socket, code);
       socket.destroy();
     });
-    this.#handshakes.push(new Handshakes(listener));
+    this.#handshakes.push(new Handshakes(listener, Math.ceil(this.#strangers.countMax / 2)));
     listener.on("secureConnection", (socket) => {
       if (!isRefused(socket, this.#tls)) this.#accept(socket);
     });

@@ -3,6 +3,7 @@
  * etcd's names where dashboards expect them. Calls are counted while they run.
  */
 import { readdirSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
 import type { Backend, ServedMethod } from "../api/index.ts";
 import { counter, gauge, histogram, labelled, metric, METRICS_CONTENT_TYPE } from "../client/metrics/metrics-text.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../api/versions.ts";
@@ -15,6 +16,9 @@ const TYPES: Readonly<Record<ServedMethod["kind"], string>> = {
   serverStream: "server_stream",
   bidi: "bidi_stream",
 };
+
+/** Rendering takes a few milliseconds. The pause limits its share of the thread. */
+const RENDER_PAUSE_MS = 20;
 
 interface Labels {
   readonly grpc_type: string;
@@ -29,6 +33,8 @@ export class Metrics {
   /** The labels of each method, in the order in which the methods are counted. */
   readonly #labels: Labels[] = [];
   readonly #backend: Backend;
+  #running: Promise<unknown> = Promise.resolve();
+  #next: Promise<Uint8Array> | undefined;
 
   /**
    * `counts` must have a place for each method that counted() is called with. Every front end must
@@ -46,8 +52,28 @@ export class Metrics {
     return countedMethod(served, number, this.#counts);
   }
 
-  async text(): Promise<string> {
-    return [await this.#backend.client.metrics(), ...processMetrics(), ...this.#callMetrics()].join("");
+  /**
+   * Returns the response of /metrics. Concurrent scrapes share one rendering, which starts after the
+   * last of them has arrived. At most one runs at a time, because anybody may ask for it.
+   */
+  render(): Promise<Uint8Array> {
+    this.#next ??= this.#running.then(() => {
+      this.#next = undefined;
+      const rendered = this.#render();
+      this.#running = rendered.then(() => setTimeout(RENDER_PAUSE_MS, undefined, { ref: false })).catch(() => {});
+      return rendered;
+    });
+    return this.#next;
+  }
+
+  async #render(): Promise<Uint8Array> {
+    const text = [await this.#backend.client.metrics(), ...processMetrics(), ...this.#callMetrics()].join("");
+    return new TextEncoder().encode(text);
+  }
+
+  /** Counts an unauthenticated request or connection that was evicted. */
+  onEvicted(): void {
+    this.#counts.evicted();
   }
 
   #callMetrics(): string[] {
@@ -67,6 +93,11 @@ export class Metrics {
     return [
       counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages that came from clients.", receivedBytes),
       counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages that were sent to clients.", sentBytes),
+      counter(
+        "d_engine_unauthenticated_evictions_total",
+        "Unauthenticated requests and connections that were evicted.",
+        counts.evictions,
+      ),
       metric("counter", "grpc_server_started_total", "Calls that have begun.", started),
       metric("counter", "grpc_server_handled_total", "Calls that have ended, by their code.", handled),
       metric("histogram", name, "How long the unary calls of each method took.", durations),

@@ -4,10 +4,11 @@
  *
  * A stranger is asked to leave after a minute, in a way that costs it no call: with GOAWAY, or
  * with "Connection: close" on its next answer. So probes and scrapers, which never log in, notice
- * nothing. What is still open later is cut off. If there are too many, the oldest is cut off at
- * once, so that a new client always gets its chance to log in.
+ * nothing. What is still open later is cut off. If there are too many, the oldest one of the
+ * address with the most is cut off at once, so that a new client always gets its chance to log in.
  */
 import type { Socket } from "node:net";
+import { FairShare, type Share } from "../host/fair-share.ts";
 import { callPeerOf, type CallPeer } from "../rpc/index.ts";
 
 /** How long a stranger may stay, from the beginning of its connection. */
@@ -24,11 +25,13 @@ const TIMES: StrangerTimes = { askedMs: 60_000, cutMs: 150_000, checkMs: 5_000 }
 interface Stranger {
   readonly socket: Socket;
   readonly sinceMs: number;
+  readonly share: Share;
   isAsked: boolean;
 }
 
 export interface StrangersOptions {
   readonly countMax: number;
+  readonly onEvicted?: () => void;
   readonly isAuthEnabled: () => boolean;
   /** Asks a client of HTTP/2 to use another connection. */
   readonly askToLeave: (socket: Socket) => void;
@@ -40,26 +43,36 @@ export class Strangers {
   readonly #times: StrangerTimes;
   /** The oldest comes first. */
   readonly #strangers = new Map<CallPeer, Stranger>();
+  readonly #budget: FairShare;
   #timer: NodeJS.Timeout | undefined;
 
   constructor(options: StrangersOptions, times: StrangerTimes = TIMES) {
     this.#options = options;
     this.#times = times;
+    this.#budget = new FairShare(options.countMax);
+  }
+
+  get countMax(): number {
+    return this.#options.countMax;
   }
 
   /** Notes a new connection. */
   add(socket: Socket): void {
     if (!this.#options.isAuthEnabled()) return;
     const peer = callPeerOf(socket);
-    this.#strangers.set(peer, { socket, sinceMs: performance.now(), isAsked: false });
-    socket.once("close", () => this.#strangers.delete(peer));
+    const share = this.#budget.add(peer.address, this, () => {
+      this.#options.onEvicted?.();
+      this.#cut(peer);
+    });
+    this.#strangers.set(peer, { socket, sinceMs: performance.now(), share, isAsked: false });
+    socket.once("close", () => this.#forget(peer));
     this.#timer ??= setInterval(() => this.#check(), this.#times.checkMs).unref();
-    if (this.#strangers.size > this.#options.countMax) this.#cut(this.#strangers.keys().next().value!);
+    share.grow(1);
   }
 
   /** Notes that a valid user has made a call on the connection of this peer. */
   welcome(peer: CallPeer): void {
-    if (this.#strangers.size > 0) this.#strangers.delete(peer);
+    if (this.#strangers.size > 0) this.#forget(peer);
   }
 
   /** Tells whether the connection of this peer should end with its next answer. */
@@ -68,7 +81,7 @@ export class Strangers {
   }
 
   #check(): void {
-    if (!this.#options.isAuthEnabled()) this.#strangers.clear();
+    if (!this.#options.isAuthEnabled()) for (const peer of this.#strangers.keys()) this.#forget(peer);
     const nowMs = performance.now();
     for (const [peer, stranger] of this.#strangers) {
       const ageMs = nowMs - stranger.sinceMs;
@@ -84,6 +97,11 @@ export class Strangers {
 
   #cut(peer: CallPeer): void {
     this.#strangers.get(peer)?.socket.destroy();
+    this.#forget(peer);
+  }
+
+  #forget(peer: CallPeer): void {
+    this.#strangers.get(peer)?.share.release();
     this.#strangers.delete(peer);
   }
 }

@@ -22,8 +22,8 @@ export interface TransportLimits {
   /** The time from the beginning of a connection to the end of its handshake. */
   readonly handshakeTimeoutMs: number;
   /**
-   * How many accepted connections may be in their handshake. If there is one more, the oldest is
-   * closed.
+   * How many accepted connections may be in their handshake. If there is one more, the oldest
+   * from the busiest source is closed.
    */
   readonly strangersMax: number;
   /** How many accepted connections may have finished their handshake. */

@@ -84,6 +84,23 @@ test("the number of strangers is bounded, and they cannot keep a member out", SO
   assert.ok(a.transport.connections.strangers <= 8);
 });
 
+test("idle connections do not displace a member whose handshake is in flight", SOON, async (t) => {
+  const a = await open(t, 1, { clock: new ManualClock(), limits: { strangersMax: 8 } });
+  const hello = encodeFrame("control", [encodeHello(helloOf(2), "consensus")]);
+  const member = await dial(t, a);
+  member.socket.write(hello.subarray(0, 1));
+  // The server has read that byte by the time it has rejected a later connection.
+  const later = await dial(t, a);
+  later.socket.write(new Uint8Array(1_000));
+  await eventually(() => later.closed);
+  const idle: RawPeer[] = [];
+  for (let i = 0; i < 40; i += 1) idle.push(await dial(t, a));
+  await eventually(() => idle.filter(({ closed }) => closed).length >= 32);
+  member.socket.write(hello.subarray(1));
+  await eventually(() => member.closed || member.controls.length > 0);
+  assert.equal(member.controls[0]?.kind, "hello");
+});
+
 test("connections of accepted members are bounded too", SOON, async (t) => {
   const a = await open(t, 1, { limits: { acceptedMax: 3 } });
   const peers: RawPeer[] = [];

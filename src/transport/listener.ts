@@ -12,6 +12,7 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import { EngineError, invalidArgument } from "../errors.ts";
 import type { Timer } from "../host/clock.ts";
 import { formatMemberPlaces, isLoopback, type MemberPlace } from "../host/address.ts";
+import { sourceOf } from "../host/fair-share.ts";
 import { listenAt, machineAddresses } from "../host/node-listening.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
 import { PeerConnection, KEEP_ALIVE_MS } from "./connection.ts";
@@ -70,6 +71,22 @@ interface Accepted {
   readonly connection: PeerConnection;
   readonly member: MemberId;
   readonly purpose: LinkPurpose;
+}
+
+/**
+ * Chooses the handshake to evict: the oldest of the largest group, by source and by whether it has sent
+ * anything. Evicting the oldest of all would let a flood of idle connections displace a member within
+ * one round trip, before its handshake can finish.
+ */
+function victimOf(strangers: ReadonlySet<Stranger>): Stranger {
+  const groups = new Map<string, Stranger[]>();
+  for (const stranger of strangers) {
+    const key = `${sourceOf(stranger.socket.remoteAddress ?? "local")} ${stranger.socket.bytesRead > 0}`;
+    const group = groups.get(key) ?? [];
+    groups.set(key, group);
+    group.push(stranger);
+  }
+  return [...groups.values()].reduce((largest, group) => (group.length > largest.length ? group : largest))[0]!;
 }
 
 /** Accepts connections at any number of places. */
@@ -172,11 +189,7 @@ export class Listener {
       socket.destroy();
       return;
     }
-    // The oldest stranger is closed, because it has had the most time. If the newest were refused
-    // instead, a few idle strangers could keep the members out.
-    const [oldest] = this.#strangers;
-    if (oldest !== undefined && this.#strangers.size >= this.#context.limits.strangersMax)
-      this.#drop(oldest, "too many strangers");
+    if (this.#strangers.size >= this.#context.limits.strangersMax) this.#drop(victimOf(this.#strangers), "too many strangers");
     const stranger: Stranger = { socket, connection: undefined, timer: undefined, key };
     this.#strangers.add(stranger);
     this.#strangersByKey.set(key, stranger);

@@ -9,22 +9,17 @@ import type { Method } from "../../rpc/index.ts";
 import { until } from "../../host/test/until.ts";
 import { startWithUsers, tokenOf } from "../../server/test/http-users.ts";
 import { bytes, methodOf } from "../../server/test/wire.ts";
-import { REQUEST_ELEMENTS_MAX } from "../codec/message-codec.ts";
 import { prefixRange } from "../index.ts";
 import { NO_USER, outcomeOf } from "../logins/test/served-accounts.ts";
 
 const SOON = { timeout: 60_000 };
 
-test("a stranger's request does not wait for the leader if it is huge once it is decoded", SOON, async (context) => {
-  const { address, client } = await startWithUsers(context);
-  const listOf = (length: number) => ({ peerURLs: Array.from({ length }, () => "") });
-  const send = (length: number): Promise<string> =>
-    outcomeOf(client.call("etcdserverpb.Cluster", "MemberUpdate", listOf(length)));
-  assert.match(await send(REQUEST_ELEMENTS_MAX + 1), /too many elements/);
-  const body = JSON.stringify(listOf(600_000));
-  assert.equal((await fetch(`http://${address}/v3/cluster/member/update`, { method: "POST", body })).status, 429);
-  // Together these need more than the whole memory, so each must have given its part back.
-  for (let round = 0; round < 100; round++) assert.equal(await send(11_000), NO_USER);
+test("an unauthenticated request is charged for its decoded size while it waits for the leader", SOON, async (context) => {
+  const { client } = await startWithUsers(context);
+  const request = { keys: Array.from({ length: 4_000 }, () => new Uint8Array(0)) };
+  const send = (): Promise<string> => outcomeOf(client.call("d_engine.client.RaftClientService", "HandleClientRead", request));
+  // Together these need more than the whole budget, so each must have released its part.
+  for (let round = 0; round < 200; round++) assert.equal(await send(), NO_USER);
 });
 
 test("a user who takes all scans of a member stops no short range", SOON, async (context) => {

@@ -98,7 +98,8 @@ export class Guard {
     // The form of the request is checked first, and may throw before the token's answer is awaited.
     if (identified instanceof Promise) identified.catch(() => {});
     const needs = this.#needs(request);
-    const release = this.#backend.waitingRequests.keep(request, call);
+    const isOfUser = !(identified instanceof Promise) && identified.caller.user !== "";
+    const release = this.#backend.waitingRequests.keep(request, call, isOfUser);
     const admitted = this.#admit(call, identified, needs);
     admitted.then(release, release);
     const login = await admitted.catch(async (error: unknown) => {

@@ -4,6 +4,7 @@
  */
 import { MalformedMessage } from "./malformed-message.ts";
 import { ProtoReader } from "./proto-reader.ts";
+import { REQUEST_FIELDS_MAX, TooManyFields } from "./request-limits.ts";
 import { NO_ID, type ProtoMessage } from "../schema/messages.ts";
 
 const EMPTY = new Uint8Array(0);
@@ -28,7 +29,8 @@ export function decodeRangeRequest(bytes: Uint8Array): ProtoMessage<"etcdserverp
     max_create_revision: 0,
   };
   const reader = new ProtoReader(bytes);
-  while (reader.at < reader.end) {
+  for (let fields = 1; reader.at < reader.end; fields++) {
+    if (fields > REQUEST_FIELDS_MAX) throw new TooManyFields(REQUEST_FIELDS_MAX);
     const tag = reader.tag();
     switch (tag) {
       case 0x0a:
@@ -88,7 +90,8 @@ export function decodePutRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.
     ignore_lease: false,
   };
   const reader = new ProtoReader(bytes);
-  while (reader.at < reader.end) {
+  for (let fields = 1; reader.at < reader.end; fields++) {
+    if (fields > REQUEST_FIELDS_MAX) throw new TooManyFields(REQUEST_FIELDS_MAX);
     const tag = reader.tag();
     switch (tag) {
       case 0x0a:

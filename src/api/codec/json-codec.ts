@@ -10,6 +10,7 @@
 import { jsonNameOf } from "./file-descriptors.ts";
 import { MalformedMessage } from "./malformed-message.ts";
 import { decodeProto, NESTING_MAX } from "./message-codec.ts";
+import { REQUEST_FIELDS_MAX, TooManyFields } from "./request-limits.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
 /** A field of bytes counts as long from this size on. */
@@ -54,10 +55,10 @@ const LEVELS_MAX = 1_000;
 
 /**
  * Parses JSON. Integers that are too large for a number become text. Throws MalformedMessage, also
- * if an object has the same member twice.
+ * if an object has the same member twice, or if there are more than `fieldsMax` members and elements.
  */
-export function parseJson(text: string): unknown {
-  const checked = quoteLongIntegers(text);
+export function parseJson(text: string, fieldsMax: number = REQUEST_FIELDS_MAX): unknown {
+  const checked = quoteLongIntegers(text, fieldsMax);
   try {
     return JSON.parse(checked);
   } catch {
@@ -70,15 +71,22 @@ export function parseJson(text: string): unknown {
  * would silently use the last. It does not use a regular expression, which would run out of stack
  * on a text of megabytes.
  */
-function quoteLongIntegers(text: string): string {
+function quoteLongIntegers(text: string, fieldsMax: number): string {
   /** The names of the members of all open objects. The innermost object is the last. */
   const levels: (Set<string> | undefined)[] = [];
   let quoted = "";
   let copied = 0;
+  // Every value but the outermost follows a comma or an opening bracket. Counting strings and numbers
+  // too bounds the work on text that JSON.parse will reject.
+  let fields = 0;
+  let scalars = 0;
   let at = 0;
   while (at < text.length) {
     const c = text.charCodeAt(at);
+    if (c === 0x2c || c === 0x5b || c === 0x7b) fields++;
+    if (fields > fieldsMax || scalars > 4 * fieldsMax) throw new TooManyFields(fieldsMax);
     if (c === 0x22) {
+      scalars++;
       const end = endOfText(text, at);
       if (isMemberName(text, end)) noteMember(levels, text.slice(at, end));
       at = end;
@@ -90,6 +98,7 @@ function quoteLongIntegers(text: string): string {
       at++;
       continue;
     }
+    scalars++;
     let end = at + 1;
     while (end < text.length && text.charCodeAt(end) >= ZERO && text.charCodeAt(end) <= NINE) end++;
     const isWhole = !/[.eE]/.test(text.charAt(end)) && !/[.eE+]/.test(text.charAt(at - 1));

@@ -8,6 +8,7 @@
 import { MalformedMessage } from "./malformed-message.ts";
 import { ProtoReader, WIRE_BYTES, WIRE_VARINT } from "./proto-reader.ts";
 import { ProtoWriter } from "./proto-writer.ts";
+import { TooManyFields } from "./request-limits.ts";
 import {
   fieldsOf,
   fieldTypeOf,
@@ -21,14 +22,9 @@ import {
 /** How deeply messages may be nested. Deeper ones are refused. */
 export const NESTING_MAX = 100;
 
-/**
- * The lists of one request may have this many elements together, which is twice what any method takes.
- * An element has two bytes on the wire, far less if it is compressed, and a hundred in memory.
- */
-export const REQUEST_ELEMENTS_MAX = 131_072;
-
-/** How many elements the message that is being decoded may still have. */
-let elementsLeft = 0;
+/** The limit on fields for the message that is being decoded, and how many have been read. */
+let fieldLimit = 0;
+let fieldCount = 0;
 
 type Shape = Record<string, unknown>;
 
@@ -107,13 +103,14 @@ function defaultOf(kind: ScalarKind, isId: boolean): unknown {
   }
 }
 
-/** Decodes a message whose lists have at most `elementsMax` elements together. Throws only MalformedMessage. */
+/** Decodes a message of at most `fieldsMax` fields (request-limits.ts). Throws only MalformedMessage. */
 export function decodeProto<Name extends MessageName>(
   name: Name,
   bytes: Uint8Array,
-  elementsMax: number = Infinity,
+  fieldsMax: number = Infinity,
 ): ProtoMessage<Name> {
-  elementsLeft = elementsMax;
+  fieldLimit = fieldsMax;
+  fieldCount = 0;
   return decode(planOf(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
 }
 
@@ -128,6 +125,7 @@ function decode(plan: Plan, reader: ProtoReader, into: Shape | undefined, depth:
   if (depth > NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
   const message = into ?? emptyOf(plan);
   while (reader.at < reader.end) {
+    countField();
     const tag = reader.tag();
     const field = plan.byNumber[tag >>> 3];
     if (field === undefined) {
@@ -165,11 +163,17 @@ function decodePacked(field: Field, reader: ProtoReader, message: Shape): void {
   const length = reader.length();
   const packed = new ProtoReader(reader.bytes, reader.at, reader.at + length);
   reader.at += length;
-  while (packed.at < packed.end) addElement(message, field, decodeScalar(field, packed));
+  while (packed.at < packed.end) {
+    countField();
+    addElement(message, field, decodeScalar(field, packed));
+  }
+}
+
+function countField(): void {
+  if (++fieldCount > fieldLimit) throw new TooManyFields(fieldLimit);
 }
 
 function addElement(message: Shape, { name }: Field, value: unknown): void {
-  if (--elementsLeft < 0) throw new MalformedMessage("its lists have too many elements");
   (message[name] as unknown[]).push(value);
 }
 

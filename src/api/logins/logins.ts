@@ -7,7 +7,9 @@ import { tooMany } from "../../client/auth/fair-turns.ts";
 import type { Gate } from "../../client/auth/gate.ts";
 import { PasswordThreads } from "../../client/auth/passwords.ts";
 import { ANONYMOUS, createCaller, isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
+import { NEEDS_USER } from "../../core/kv/accounts/judge.ts";
 import type { Clock } from "../../host/clock.ts";
+import { sourceOf } from "../../host/fair-share.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { RareLines } from "../../host/rare-lines.ts";
 import type { CallContext } from "../../rpc/index.ts";
@@ -36,6 +38,10 @@ export interface LoginPlace {
   readonly frontEnds?: number | undefined;
   readonly log?: ((level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void) | undefined;
 }
+
+/** Where a request carries its token or certificate. */
+export type Credentials = Pick<CallContext, "header" | "peer">;
+type IdentifiedCall = Credentials & Pick<CallContext, "isTranslated" | "onCancel">;
 
 type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
 
@@ -74,6 +80,8 @@ export class Logins {
    */
   readonly #ignored = new BoundedMap<number>(IGNORED_BYTES_MAX);
   readonly #ofCertificates = new WeakMap<PeerCertificate, Login>();
+  /** The failed and pending logins of each connection. */
+  readonly #attempts = new WeakMap<CallContext["peer"], number>();
   readonly #waitingOf = new Map<string, number>();
   #waiting = 0;
 
@@ -112,7 +120,7 @@ export class Logins {
    * know. That rejects with UNAUTHENTICATED for a bad token, and with OVERLOADED or UNAVAILABLE if
    * the token cannot be checked now.
    */
-  identify(call: CallContext): Login | Promise<Login> {
+  identify(call: IdentifiedCall): Login | Promise<Login> {
     const header = call.header("token") ?? call.header("authorization");
     if (!this.#gate.accounts.isEnabled) return header === undefined ? NOBODY : this.#whileOff(header, call);
     if (header === undefined) {
@@ -125,6 +133,15 @@ export class Logins {
     return known !== undefined && known.token.use() ? known.login : this.#learn(header, call);
   }
 
+  /** Returns whether the credentials are already known to be valid. It starts no verification. */
+  isAuthenticated(call: Credentials): boolean {
+    const header = call.header("token") ?? call.header("authorization");
+    const known = header === undefined ? undefined : this.#known.get(header);
+    if (header !== undefined && known?.token.use() !== true) return false;
+    const { caller } = known?.login ?? this.#byCertificate(call.peer.certificate);
+    return this.#gate.refusal(caller, NEEDS_USER) === undefined;
+  }
+
   /** Resolves with a new token. Rejects with etcd's errors, and with OVERLOADED or UNAVAILABLE. */
   logIn(name: string, password: string, call: CallContext): Promise<string> {
     return this.#counted(call, async (signal) => {
@@ -134,7 +151,10 @@ export class Logins {
       if (!isAccountName(name)) throw etcdError("authFailed");
       const { address } = call.peer;
       const hash = this.#gate.accounts.user(name)?.passwordHash;
-      const isRight = await this.#passwords.isRight({ user: name, password, hash, address }, signal);
+      const attempts = this.#attempts.get(call.peer) ?? 0;
+      this.#attempts.set(call.peer, attempts + 1);
+      const isRight = await this.#passwords.isRight({ user: name, password, hash, address, isRepeated: attempts > 0 }, signal);
+      if (isRight) this.#attempts.set(call.peer, this.#attempts.get(call.peer)! - 1);
       if (!isRight || this.#gate.accounts.user(name)?.passwordHash !== hash) throw etcdError("authFailed");
       // The token has the revision at which the hash was read. So a new password ends it, even one
       // of which this member has not heard yet.
@@ -160,7 +180,7 @@ export class Logins {
    * With auth off, any token is fine. But a token may also mean that auth is on, and that this
    * member has not heard of it yet. So each new token makes it catch up once.
    */
-  #whileOff(header: string, call: CallContext): Login | Promise<Login> {
+  #whileOff(header: string, call: IdentifiedCall): Login | Promise<Login> {
     if (header.length > TOKEN_LENGTH_MAX || this.#clock.now() < (this.#ignored.get(header) ?? -Infinity)) return NOBODY;
     const caughtUp = this.#counted(call, () => this.#catchUpSoon());
     return caughtUp.then((isSure) => {
@@ -182,7 +202,7 @@ export class Logins {
     });
   }
 
-  async #learn(header: string, call: CallContext): Promise<Login> {
+  async #learn(header: string, call: IdentifiedCall): Promise<Login> {
     this.#known.delete(header);
     const malformed = (reason: string): Error => this.#issuer?.rejectMalformed(reason, call.peer.address) ?? badToken(reason);
     if (header.length > TOKEN_LENGTH_MAX) throw malformed(`it has more than ${TOKEN_LENGTH_MAX} characters`);
@@ -191,7 +211,7 @@ export class Logins {
       // Some decoders of base64 skip blanks, and etcd does not.
       if (!JWT_FORM.test(text) && !isSimpleToken(text))
         throw malformed("it is not a signed JWT: opaque and encrypted tokens are not supported");
-      const asker = { source: call.peer.address, signal };
+      const asker = { source: sourceOf(call.peer.address), signal };
       if ((await this.#issuer?.isClaimedBy(text)) === true) return this.#issuer!.verify(text, asker);
       return this.#own.verify(text, asker).catch(async (error: unknown) => {
         await this.#issuer?.noteForeign(text, asker);
@@ -232,8 +252,8 @@ export class Logins {
    * Runs work for a call whose caller is not known yet, or rejects with OVERLOADED. The signal
    * comes if the call is cancelled.
    */
-  async #counted<T>(call: CallContext, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const { address } = call.peer;
+  async #counted<T>(call: IdentifiedCall, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    const address = sourceOf(call.peer.address);
     const ofAddress = this.#waitingOf.get(address) ?? 0;
     if (this.#waiting >= (ofAddress < WAITING_FEW ? 2 : 1) * WAITING_MANY) throw tooMany("waitingLogins", WAITING_MANY);
     this.#waitingOf.set(address, ofAddress + 1);

@@ -12,6 +12,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { tooMany } from "../../client/auth/fair-turns.ts";
 import { passwordProblem, type PasswordThreads } from "../../client/auth/passwords.ts";
 import type { Clock } from "../../host/clock.ts";
+import { sourceOf } from "../../host/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SharedWork } from "./shared-work.ts";
 
@@ -32,6 +33,8 @@ export interface Guess {
   /** It is undefined if there is no such user, or if the user has no password. */
   readonly hash: string | undefined;
   readonly address: string;
+  /** The connection has another failed or pending login. Such attempts queue apart from the address's first attempts. */
+  readonly isRepeated?: boolean;
 }
 
 export class PasswordChecks {
@@ -61,7 +64,7 @@ export class PasswordChecks {
   }
 
   /** Rejects with OVERLOADED if the address guesses too fast, or if too many passwords wait. */
-  async isRight({ user, password, hash, address }: Guess, signal: AbortSignal): Promise<boolean> {
+  async isRight({ user, password, hash, address, isRepeated = false }: Guess, signal: AbortSignal): Promise<boolean> {
     if (passwordProblem(password) !== undefined) return false;
     const checked = hash ?? this.#decoy;
     const tag = createHmac("sha256", this.#key)
@@ -73,7 +76,8 @@ export class PasswordChecks {
       if (waitMs > 0) await sleep(waitMs, undefined, { signal: ofAddress });
       // A stranger cannot compute a tag, so the time of this comparison tells him nothing.
       if (this.#remembered.get(user) !== tag) {
-        const check = (ofAll: AbortSignal) => this.#threads.check(password, checked, { source: address, signal: ofAll });
+        const source = `${sourceOf(address)} ${isRepeated}`;
+        const check = (ofAll: AbortSignal) => this.#threads.check(password, checked, { source, signal: ofAll });
         if (!(await this.#hashes.join(tag, ofAddress, check)) || checked !== hash) return false;
       }
       this.#remembered.set(user, tag);

@@ -4,6 +4,8 @@
  */
 import { createServer, type RequestListener, type Server as HttpServer } from "node:http";
 import { createServer as createHttpsServer, Server as HttpsServer } from "node:https";
+import type { Socket } from "node:net";
+import { FairShare } from "../../host/fair-share.ts";
 import { callPeerOf } from "../../rpc/index.ts";
 import { BodyBudget } from "../../server/http/body-budget.ts";
 import { UnsentAnswers } from "../../server/http/unsent-answers.ts";
@@ -42,6 +44,7 @@ export async function openMetricsListeners(server: Server, { metrics: places, se
   const { allowedHosts = [], allowedOrigins = [] } = named;
   const guard = { allowedHosts, allowedOrigins, advertised: (): readonly string[] => serve.advertise ?? [] };
   const memory = { bodies: new BodyBudget(BODY_BYTES_MAX, BODIES_BYTES_MAX), answers: new UnsentAnswers(ANSWERS_BYTES_MAX) };
+  const connections = new FairShare(CONNECTIONS_MAX);
   const servers: HttpServer[] = [];
   const handshakes: Handshakes[] = [];
   const addresses: string[] = [];
@@ -80,7 +83,12 @@ export async function openMetricsListeners(server: Server, { metrics: places, se
       server.prependListener("secureConnection", (socket) => isRefused(socket, tls) || callPeerOf(socket));
     }
     answerHalfClosed(server);
-    server.maxConnections = CONNECTIONS_MAX;
+    // Rejecting new connections instead would let idle ones keep health probes out.
+    server.on("connection", (socket: Socket) => {
+      const share = connections.add(socket.remoteAddress ?? "local", connections, () => socket.destroy());
+      socket.once("close", () => share.release());
+      share.grow(1);
+    });
     return server;
   };
   try {

@@ -9,6 +9,7 @@ import { messageHeadOf } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { Ticket } from "./admission.ts";
 import { callPeerOf, type CallPeer } from "./peer.ts";
 
 const BODY_BYTES_MIN = 1024;
@@ -16,6 +17,17 @@ const NO_BODY: Buffer = Buffer.alloc(0);
 
 /** Receives plain requests with their complete bodies. */
 export type HttpRequestListener = (exchange: HttpExchange) => void;
+
+/**
+ * Returns the first value of a request header, or undefined if there is none. Cookies are joined,
+ * because browsers send each in a field of its own (RFC 9113, section 8.2.3).
+ */
+export function httpHeaderOf(block: HeaderBlock, name: string): string | undefined {
+  const lower = name.toLowerCase();
+  if (lower !== "cookie") return block.get(lower);
+  const cookies = block.fields.filter((field) => field.name === lower);
+  return cookies.length === 0 ? undefined : cookies.map(({ value }) => value).join("; ");
+}
 
 /** One plain request and its response. */
 export class HttpExchange implements StreamListener {
@@ -25,6 +37,10 @@ export class HttpExchange implements StreamListener {
   /** It is true if the connection uses TLS. */
   readonly isSecure: boolean;
   readonly peer: CallPeer;
+  /** Set if the request is unauthenticated. */
+  readonly ticket: Ticket | undefined;
+  /** The body is incomplete, and the listener must respond with `ticket.deny()`. */
+  isDenied = false;
   /** Called if the client leaves before the response has ended. */
   onCancel: (() => void) | undefined = undefined;
   /** Called when there is room again after `write` has returned false. */
@@ -56,6 +72,7 @@ export class HttpExchange implements StreamListener {
     options: {
       readonly bodyBytesMax: number;
       readonly memory: MemoryBudget;
+      readonly ticket?: Ticket | undefined;
       /**
        * Bytes that were already taken from the memory. The exchange gives them back at the end.
        */
@@ -74,20 +91,14 @@ export class HttpExchange implements StreamListener {
     this.#block = block;
     this.#bodyBytesMax = options.bodyBytesMax;
     this.#memory = options.memory;
+    this.ticket = options.ticket;
     this.#heldBytes = options.heldBytes;
     this.#onFailure = options.onFailure;
     this.#onRequest = onRequest;
   }
 
-  /**
-   * Returns the first value of a request header, or undefined if there is none. Cookies are joined,
-   * because browsers send each in a field of its own (RFC 9113, section 8.2.3).
-   */
   header(name: string): string | undefined {
-    const lower = name.toLowerCase();
-    if (lower !== "cookie") return this.#block.get(lower);
-    const cookies = this.#block.fields.filter((field) => field.name === lower);
-    return cookies.length === 0 ? undefined : cookies.map(({ value }) => value).join("; ");
+    return httpHeaderOf(this.#block, name);
   }
 
   /** The body of the request, without a copy. It belongs to the listener. */
@@ -116,6 +127,7 @@ export class HttpExchange implements StreamListener {
       fields.push(lower, value);
     }
     this.#headSent = true;
+    this.ticket?.charge(body?.length ?? 0);
     this.#stream.sendHeaders(undefined, fields, body !== undefined && body.length === 0);
     if (body === undefined) return;
     if (body.length > 0) {
@@ -158,8 +170,17 @@ export class HttpExchange implements StreamListener {
   onData(source: Buffer, start: number, end: number, last: boolean): void {
     this.#stream.consumed(end - start);
     if (this.#isDelivered) return;
-    if (!this.#collect(source, start, end)) this.#answer(413);
-    else if (last) this.#deliver();
+    this.ticket?.charge(end - start);
+    if (this.#collect(source, start, end)) {
+      if (last) this.#deliver();
+    } else if (this.ticket === undefined) this.#answer(413);
+    else this.deny();
+  }
+
+  /** Delivers an unauthenticated request without its body. */
+  deny(): void {
+    this.isDenied = true;
+    this.#deliver();
   }
 
   onWritable(): void {

@@ -18,6 +18,8 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
+import type { MemoryBudget } from "../http2/memory-budget.ts";
+import { TICKET_ITEM_BYTES, UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./inbox.ts";
 import { Later, type LaterListener } from "./later-response.ts";
@@ -29,6 +31,8 @@ import type { ServerSession } from "./server-session.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
+const UNDECODABLE = Symbol("undecodable");
+
 /** A call of any kind. Handlers see it through the interface of their kind. */
 export class ServerCall implements StreamListener, MessageSink, Expiring, LaterListener, DuplexStream<unknown, unknown> {
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
@@ -38,6 +42,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   readonly #registration: Registration;
   readonly #block: HeaderBlock;
   readonly #reader: MessageReader;
+  readonly #memory: MemoryBudget;
+  /** Set if the call is unauthenticated. */
+  readonly #ticket: Ticket | undefined;
   #headSent = false;
   /** It is true if the trailers were sent or the call was cancelled. */
   #isSettled = false;
@@ -49,7 +56,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    * the call and its handler have ended.
    */
   #heldBytes: number;
-  #request: unknown = undefined;
+  /** Decoded only when the request has ended, so that its bytes are all that a waiting request holds. */
+  #request: Uint8Array | undefined = undefined;
   #heldRequestBytes = 0;
   requestBytes = 0;
   #hasRequest = false;
@@ -68,18 +76,28 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #cancelCallbacks: ((reason: RpcError) => void)[] | undefined = undefined;
   #writableWaiters: { resolve: () => void; reject: (error: RpcError) => void }[] | undefined = undefined;
 
-  /**
-   * `heldBytes` were already taken from the memory of the session. The call gives them back at the
-   * end.
-   */
-  constructor(stream: Stream, session: ServerSession, registration: Registration, block: HeaderBlock, heldBytes: number) {
+  /** `heldBytes` were already taken from `memory`. The call gives them back at the end. */
+  constructor(
+    stream: Stream,
+    session: ServerSession,
+    registration: Registration,
+    block: HeaderBlock,
+    {
+      memory,
+      heldBytes,
+      ticket,
+    }: { readonly memory: MemoryBudget; readonly heldBytes: number; readonly ticket: Ticket | undefined },
+  ) {
+    this.#memory = memory;
+    this.#ticket = ticket;
     this.#heldBytes = heldBytes;
     this.#stream = stream;
     this.#session = session;
     this.#registration = registration;
     this.#block = block;
     const isCompressed = requestHeadOf(block).encoding === "gzip";
-    this.#reader = new MessageReader(this, session.messageBytesMax, session.memory, isCompressed ? stream.connection : undefined);
+    const bytesMax = ticket === undefined ? session.messageBytesMax : UNAUTHENTICATED_BYTES_MAX;
+    this.#reader = new MessageReader(this, bytesMax, memory, isCompressed ? stream.connection : undefined);
   }
 
   /**
@@ -90,7 +108,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     if (this.#registration.method.kind === "bidi") {
       this.#inbox = new MessageQueue(
         (windowBytes, messageBytes) => {
-          this.#session.memory.give(messageBytes);
+          this.#memory.give(messageBytes);
           this.#stream.consumed(windowBytes);
         },
         () => {},
@@ -126,27 +144,43 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   onData(source: Buffer, start: number, end: number, last: boolean): void {
     this.#deferred = 0;
+    this.#ticket?.charge(end - start);
     if (this.#isSettled) {
       this.#stream.consumed(end - start);
       return;
     }
     const problem = this.#reader.push(source, start, end);
     this.#stream.consumed(end - start - this.#deferred);
-    if (problem !== undefined) this.#reject(problem);
+    if (problem !== undefined)
+      this.#reject(problem.code === GrpcStatus.RESOURCE_EXHAUSTED ? (this.#ticket?.deny() ?? problem) : problem);
     else if (last) this.#onRequestEnd();
+    // A view that waits would keep the socket's whole read buffer in memory.
+    else if (this.#request?.buffer === source.buffer) this.#request = new Uint8Array(this.#request);
   }
 
-  onMessage(bytes: Uint8Array, frameBytes: number): boolean {
-    let message: unknown;
+  /** Returns UNDECODABLE, and ends the call, if the bytes are malformed. */
+  #decode(bytes: Uint8Array): unknown {
     try {
-      message = this.#registration.method.decodeRequest(bytes);
+      return this.#registration.method.decodeRequest(bytes);
     } catch (error) {
       this.#reject(
         RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "the request message cannot be decoded", { cause: error }),
       );
-      return false;
+      return UNDECODABLE;
+    }
+  }
+
+  onMessage(received: Uint8Array, frameBytes: number): boolean {
+    let bytes = received;
+    if (this.#ticket !== undefined) {
+      if (this.#reader.messagesDone > UNAUTHENTICATED_MESSAGES_MAX) this.#reject(this.#ticket.deny());
+      else this.#ticket.charge(TICKET_ITEM_BYTES + bytes.length);
+      if (this.#isSettled) return false;
+      bytes = new Uint8Array(bytes);
     }
     if (this.#inbox !== undefined) {
+      const message = this.#decode(bytes);
+      if (message === UNDECODABLE) return false;
       try {
         if (this.#inbox.add(message, frameBytes, bytes.length + WAITING_MESSAGE_BYTES)) return !this.#isSettled;
       } catch (error) {
@@ -161,17 +195,17 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       return false;
     }
     this.#hasRequest = true;
-    this.#request = message;
+    this.#request = bytes;
     this.requestBytes = this.#heldRequestBytes = bytes.length;
     return this.#hold(bytes.length);
   }
 
   /** Counts a message that waits for its handler or for the end of its request. */
   #hold(bytes: number): boolean {
-    if (this.#session.memory.take(bytes)) return true;
+    if (this.#memory.take(bytes)) return true;
     // The end of the call gives back all bytes, including these. So they are taken now, although
     // that exceeds the bound for a moment.
-    this.#session.memory.takeAnyway(bytes);
+    this.#memory.takeAnyway(bytes);
     this.#reject(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many messages wait at the same time"));
     return false;
   }
@@ -191,7 +225,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #releaseRequest(): void {
     this.#request = undefined;
     if (this.#heldRequestBytes === 0) return;
-    this.#session.memory.give(this.#heldRequestBytes);
+    this.#memory.give(this.#heldRequestBytes);
     this.#heldRequestBytes = 0;
   }
 
@@ -240,9 +274,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     } else if (!this.#hasRequest) {
       this.#reject(new RpcError(GrpcStatus.INTERNAL, "the request ended without a message"));
     } else {
-      const request = this.#request;
+      const request = this.#decode(this.#request!);
       this.#releaseRequest();
-      this.#run(request);
+      if (request !== UNDECODABLE) this.#run(request);
     }
   }
 
@@ -311,7 +345,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   #releaseCall(): void {
-    this.#session.memory.give(this.#heldBytes);
+    this.#memory.give(this.#heldBytes);
     this.#heldBytes = 0;
   }
 

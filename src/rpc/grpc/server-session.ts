@@ -1,11 +1,22 @@
 /** One connection of the gRPC server: what its calls share, and how many handlers are running. */
+import { TLSSocket } from "node:tls";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "../http2/connection.ts";
 import { IGNORING_LISTENER } from "../http2/connection-events.ts";
 import type { Stream, StreamListener } from "../http2/stream.ts";
+import { messageHeadOf } from "../http2/message-head.ts";
+import { Http2ErrorCode } from "../http2/protocol.ts";
+import {
+  PendingRequest,
+  TICKET_REQUEST_BYTES,
+  UNAUTHENTICATED_BYTES_MAX,
+  type Admission,
+  type RequestHeaders,
+  type Ticket,
+} from "./admission.ts";
 import type { Deadlines } from "./deadlines.ts";
-import { HttpExchange, type HttpRequestListener } from "./http-exchange.ts";
+import { HttpExchange, httpHeaderOf, type HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
 import { callPeerOf, type CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
@@ -35,6 +46,7 @@ export interface SessionOwner {
   readonly callsMax: number;
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
+  readonly admission: Admission | undefined;
   /** The number of running handlers on all connections. */
   running: number;
   onHandlerFailure(error: unknown, path: string): void;
@@ -48,6 +60,9 @@ export class ServerSession {
   readonly messageBytesMax: number;
   readonly deadlines: Deadlines;
   readonly peer: CallPeer;
+  /** At least one request was authenticated, or needed no ticket. */
+  isTrusted = false;
+  readonly #tickets = new Map<Stream, Ticket>();
   readonly #owner: SessionOwner;
   readonly #connection: Http2Connection;
   readonly #handlersMax: number;
@@ -90,9 +105,47 @@ export class ServerSession {
 
   /** Handles the head of a request. Returns the listener of its stream. */
   onRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener {
+    const { admission } = this.#owner;
+    const ticket = admission?.isActive === true ? admission.admit(this.#headersOf(block), () => evict(stream)) : undefined;
+    if (ticket === undefined) return this.#open(stream, block, end, undefined);
+    const pending = new PendingRequest(stream, ticket);
+    this.#tickets.set(stream, ticket);
+    stream.listener = pending;
+    ticket.charge(TICKET_REQUEST_BYTES + block.listBytes);
+    void ticket.verdict.then((verdict) => {
+      if (stream.isClosed) return;
+      const limited = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
+      pending.resume((hasEnded) => this.#open(stream, block, hasEnded, limited));
+    });
+    return pending;
+  }
+
+  onStreamEnd(stream: Stream): void {
+    if (this.#tickets.size === 0) return;
+    this.#tickets.get(stream)?.release();
+    this.#tickets.delete(stream);
+  }
+
+  #headersOf(block: HeaderBlock): RequestHeaders {
+    const { isGrpc, method, path } = requestHeadOf(block);
+    const { peer } = this;
+    if (isGrpc && method === "POST") return { isGrpc, path, host: "", isSecure: false, peer, header: (name) => block.get(name) };
+    const host = messageHeadOf(block).authority ?? block.get("host") ?? "";
+    const isSecure = this.#connection.socket instanceof TLSSocket;
+    return { isGrpc: false, path, host, isSecure, peer, header: (name) => httpHeaderOf(block, name) };
+  }
+
+  #open(stream: Stream, block: HeaderBlock, end: boolean, limited: Limited | undefined): StreamListener {
+    if (limited === undefined) this.isTrusted = true;
+    // The ticket accounts for an unauthenticated request.
+    const memory = limited === undefined ? this.memory : new MemoryBudget(Number.POSITIVE_INFINITY);
     const head = requestHeadOf(block);
-    if (!head.isGrpc || head.method !== "POST") return this.#onOtherRequest(stream, block, end);
+    if (!head.isGrpc || head.method !== "POST") return this.#onOtherRequest(stream, block, end, { memory, limited });
     const owner = this.#owner;
+    if (limited?.isRejected === true) {
+      const { code, message } = limited.ticket.deny();
+      return this.#refuse(stream, code, message);
+    }
     if (this.#running >= this.#handlersMax) {
       this.#connection.refuseStream(stream);
       return IGNORING_LISTENER;
@@ -117,9 +170,9 @@ export class ServerSession {
     if (timeoutMs !== undefined && Number.isNaN(timeoutMs))
       return this.#refuse(stream, GrpcStatus.INTERNAL, "a malformed grpc-timeout");
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!this.memory.take(heldBytes))
+    if (!memory.take(heldBytes))
       return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the open calls take too much memory");
-    const call = new ServerCall(stream, this, registration, block, heldBytes);
+    const call = new ServerCall(stream, this, registration, block, { memory, heldBytes, ticket: limited?.ticket });
     if (timeoutMs !== undefined) {
       call.deadlineAtMs = performance.now() + timeoutMs;
       this.deadlines.add(call);
@@ -136,8 +189,14 @@ export class ServerSession {
     return IGNORING_LISTENER;
   }
 
-  #onOtherRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener {
-    const { onHttpRequest, bodyBytesMax } = this.#owner;
+  #onOtherRequest(
+    stream: Stream,
+    block: HeaderBlock,
+    end: boolean,
+    { memory, limited }: { readonly memory: MemoryBudget; readonly limited: Limited | undefined },
+  ): StreamListener {
+    const { onHttpRequest } = this.#owner;
+    const bodyBytesMax = limited === undefined ? this.#owner.bodyBytesMax : UNAUTHENTICATED_BYTES_MAX;
     // A listener must not receive a request with incomplete headers, because it would take them
     // for complete.
     if (onHttpRequest === undefined || block.oversized) {
@@ -145,7 +204,7 @@ export class ServerSession {
       return IGNORING_LISTENER;
     }
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!this.memory.take(heldBytes)) {
+    if (!memory.take(heldBytes)) {
       stream.sendHeaders(createHeaderTemplate(BUSY_HEAD), undefined, true);
       return IGNORING_LISTENER;
     }
@@ -154,16 +213,30 @@ export class ServerSession {
       block,
       {
         bodyBytesMax,
-        memory: this.memory,
+        memory,
+        ticket: limited?.ticket,
         heldBytes,
         onFailure: (error, path) => this.onHandlerFailure(error, path),
       },
       onHttpRequest,
     );
     stream.listener = exchange;
-    if (end) exchange.onData(NO_BYTES, 0, 0, true);
+    if (limited?.isRejected === true) exchange.deny();
+    else if (end) exchange.onData(NO_BYTES, 0, 0, true);
     return exchange;
   }
+}
+
+/** An unauthenticated request after its verdict. */
+interface Limited {
+  readonly ticket: Ticket;
+  readonly isRejected: boolean;
+}
+
+/** Evictions count as resets, so a client that keeps causing them loses its connection. */
+function evict(stream: Stream): void {
+  stream.connection.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "too many unauthenticated requests");
+  stream.connection.chargeReset();
 }
 
 const NO_BYTES: Buffer = Buffer.alloc(0);

@@ -13,6 +13,7 @@ import { ConnectionClock } from "../http2/connection-clock.ts";
 import { resolveHttp2Limits, sweepIntervalMs, wholeNumber, type Http2Limits } from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { Turn } from "../http2/turn-end-writes.ts";
+import type { Admission } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
@@ -69,6 +70,8 @@ export interface RpcServerOptions {
   readonly http1?: HttpServer;
   /** Receives HTTP/2 requests that are not gRPC. Without it, they are answered with status 415. */
   readonly onHttpRequest?: HttpRequestListener;
+  /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
+  readonly admission?: Admission;
   /**
    * Called if a handler throws an error that is not an RpcError. The client receives UNKNOWN. An
    * error from this function is thrown outside of all calls.
@@ -113,6 +116,7 @@ export class RpcServer {
       callsMax: wholeNumber("callsMax", options.callsMax, 100_000),
       requestTimeoutMs: wholeNumber("requestTimeoutMs", options.requestTimeoutMs, 60_000),
       onHttpRequest: options.onHttpRequest,
+      admission: options.admission,
       running: 0,
       onHandlerFailure: (error, path) => {
         try {
@@ -273,7 +277,7 @@ export class RpcServer {
       onRequest: (stream, block, end) => session!.onRequest(stream, block, end),
       onReady() {},
       onGoaway() {},
-      onStreamEnd() {},
+      onStreamEnd: (stream) => session!.onStreamEnd(stream),
       onEnd: (error) => {
         this.#connections.delete(connection);
         if (error === undefined && !socket.destroyed) {
@@ -310,10 +314,11 @@ export class RpcServer {
 
   /**
    * Frees memory when many connections together have too much to write, although each is within
-   * its limit. Connections with many waiting bytes are destroyed.
+   * its limit. Connections with many waiting bytes are destroyed, the unauthenticated ones first.
    */
   #relieve(excessBytes: number): void {
-    for (const connection of [...this.#connections.keys()]) {
+    const ordered = [...this.#connections].toSorted(([, a], [, b]) => Number(a.session.isTrusted) - Number(b.session.isTrusted));
+    for (const [connection] of ordered) {
       if (excessBytes <= 0) return;
       if (!connection.sender.isCongested) continue;
       excessBytes -= connection.sender.output.unsentBytes;

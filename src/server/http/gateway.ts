@@ -6,9 +6,11 @@
 import { messageFromJson, messageToJsonBytes, parseJson } from "../../api/codec/json-codec.ts";
 import { encodeProto } from "../../api/codec/message-codec.ts";
 import { MalformedMessage } from "../../api/codec/malformed-message.ts";
+import { requestFieldsMax } from "../../api/codec/request-limits.ts";
 import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
 import { Later, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
+import { UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
 import {
   asRpcError,
   errorJson,
@@ -49,41 +51,53 @@ export class Gateway {
     return this.#methods.has(canonical(path));
   }
 
-  /** Answers a call. There must be a method at its path. */
-  async handle(call: HttpCall): Promise<void> {
+  /** Returns whether there is a method at the path that checks credentials. */
+  isProtected(path: string): boolean {
+    return this.#methods.get(canonical(path))?.isProtected === true;
+  }
+
+  /** Answers a call. There must be a method at its path. An unauthenticated call has a `ticket`. */
+  async handle(call: HttpCall, ticket?: Ticket): Promise<void> {
     const method = this.#methods.get(canonical(call.path))!;
     if (call.method !== "POST") {
       call.respond(405, { ...JSON_TYPE, allow: "POST" }, errorJson(new RpcError(GrpcStatus.UNIMPLEMENTED, "Method Not Allowed")));
       return;
     }
-    await this.#answer(method, call);
+    await this.#answer(method, call, ticket);
   }
 
   /**
    * Answers a call over a WebSocket. A method with a stream of requests takes every message. Other
    * methods take only the first.
    */
-  converse(call: WebSocketCall): void {
+  converse(call: WebSocketCall, ticket?: Ticket): void {
     const method = this.#methods.get(canonical(call.path))!;
     if (method.kind !== "bidi") {
       call.onMessage = (text): void => {
         call.onMessage = undefined;
         call.body = Buffer.from(text);
-        this.#answer(method, call).catch(() => call.end());
+        if (ticket !== undefined && call.body.length > UNAUTHENTICATED_BYTES_MAX) return refuse(call, ticket.deny());
+        ticket?.charge(call.body.length);
+        this.#answer(method, call, ticket).catch(() => call.end());
       };
       return;
     }
     this.#stream(method, call, (stream) => {
       let waitingBytes = 0;
+      let received = 0;
       const count = (bytes: number): void => call.setReading((waitingBytes += bytes) <= WAITING_BYTES_HIGH);
       stream.onTaken = (bytes): void => count(-bytes);
       call.onMessage = (text): void => {
         try {
           for (const object of objectsIn(text)) {
             const bytes = REQUEST_BYTES + object.length;
+            if (ticket !== undefined && (++received > UNAUTHENTICATED_MESSAGES_MAX || object.length > UNAUTHENTICATED_BYTES_MAX))
+              throw ticket.deny();
+            ticket?.charge(bytes);
             if (!stream.inbox.add(this.#requestOf(method, object), 0, bytes)) count(bytes);
           }
         } catch (error) {
+          call.onMessage = undefined;
           stream.fail(error);
         }
       };
@@ -91,10 +105,12 @@ export class Gateway {
     }).catch(() => call.end());
   }
 
-  async #answer(method: ServedMethod, call: HttpCall): Promise<void> {
+  async #answer(method: ServedMethod, call: HttpCall, ticket: Ticket | undefined): Promise<void> {
     if (method.kind === "unary") return this.#unary(method, call);
     await this.#stream(method, call, (stream) => {
-      const requests = this.#requestsOf(method, textOf(call.body));
+      const objects = objectsIn(textOf(call.body));
+      if (ticket !== undefined && objects.length > UNAUTHENTICATED_MESSAGES_MAX) throw ticket.deny();
+      const requests = objects.map((object) => this.#requestOf(method, object));
       if (method.kind !== "bidi") return method.handler(requests[0] ?? messageFromJson(method.request, {}), stream);
       for (const request of requests) stream.inbox.add(request, 0, 0);
       stream.inbox.end(undefined);
@@ -136,16 +152,12 @@ export class Gateway {
     }
   }
 
-  #requestsOf(method: ServedMethod, text: string): unknown[] {
-    return objectsIn(text).map((object) => this.#requestOf(method, object));
-  }
-
   /**
    * Reads a request, and checks the size that it would have over gRPC. The JSON is longer. For
    * example, base64 takes a third more.
    */
   #requestOf(method: ServedMethod, text: string): unknown {
-    const request = messageFromJson(method.request, parseJson(text));
+    const request = messageFromJson(method.request, parseJson(text, requestFieldsMax(method.request)));
     if (text.length <= this.#requestBytesMax) return request;
     const { length } = encodeProto(method.request, request);
     if (length <= this.#requestBytesMax) return request;
@@ -155,7 +167,7 @@ export class Gateway {
 }
 
 /** Answers with an error and nothing else. */
-function refuse(call: HttpCall, error: unknown): void {
+export function refuse(call: HttpCall, error: unknown): void {
   const failure = asRpcError(error);
   call.respond(httpStatusOf(failure.code), JSON_TYPE, errorJson(failure));
 }
@@ -194,7 +206,7 @@ function objectsIn(text: string): string[] {
       if (depth++ === 0) from = i;
       if (objects.length === REQUESTS_MAX) throw new MalformedMessage(`a body has at most ${REQUESTS_MAX} requests`);
     } else if (depth === 0) {
-      if (!/\s/.test(c ?? "")) throw new MalformedMessage("the body is not JSON");
+      if (c !== " " && c !== "\n" && c !== "\r" && c !== "\t") throw new MalformedMessage("the body is not JSON");
     } else if (c === '"') isText = true;
     else if (c === "}" && --depth === 0) objects.push(text.slice(from, i + 1));
   }

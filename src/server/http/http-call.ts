@@ -4,7 +4,14 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
-import { callPeerOf, type CallPeer, type HttpExchange } from "../../rpc/index.ts";
+import {
+  callPeerOf,
+  TICKET_ITEM_BYTES,
+  UNAUTHENTICATED_BYTES_MAX,
+  type CallPeer,
+  type HttpExchange,
+  type Ticket,
+} from "../../rpc/index.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
 
@@ -68,27 +75,40 @@ export function targetOf(text: string): RequestTarget {
 /**
  * Collects the body and then calls back. It answers 413 if the body is larger than its bound, and
  * 503 if all running bodies are larger than theirs. It answers 400 to a request with two Host
- * headers, because only one of them would be checked.
+ * headers, because only one of them would be checked. An unauthenticated request is charged to its
+ * ticket instead of `bodies`, and `onCall` gets `isDenied` if it must not be served.
  */
 export function collectHttp1(
   request: IncomingMessage,
   response: ServerResponse,
-  memory: { readonly bodies: BodyBudget; readonly answers: UnsentAnswers },
-  onCall: (call: HttpCall) => void,
+  memory: {
+    readonly bodies: BodyBudget;
+    readonly answers: UnsentAnswers;
+    readonly ticket?: Ticket | undefined;
+    readonly isRejected?: boolean;
+  },
+  onCall: (call: HttpCall, isDenied: boolean) => void,
 ): void {
-  const budget = memory.bodies;
+  const { bodies: budget, ticket } = memory;
   const unsent = new UnsentAnswer(memory.answers, () => request.socket.destroy());
   const parts: Buffer[] = [];
   let bytes = 0;
   const giveBack = (): void => {
-    budget.giveBack(bytes);
+    if (ticket === undefined) budget.giveBack(bytes);
     bytes = 0;
     unsent.taken();
   };
-  const refuse = (status: number, reason: string): void => {
+  const discardBody = (): void => {
     parts.length = 0;
     request.removeAllListeners("data").removeAllListeners("end");
     request.resume();
+  };
+  const deny = (): void => {
+    discardBody();
+    onCall(new Http1Call(request, response, { body: Buffer.alloc(0), unsent }), true);
+  };
+  const refuse = (status: number, reason: string): void => {
+    discardBody();
     response.writeHead(status, { ...TEXT, connection: "close" }).end(`${reason}\n`);
   };
   request.on("error", () => {});
@@ -96,15 +116,19 @@ export function collectHttp1(
   // The body is kept in memory until the answer is sent, or the client is gone.
   response.once("close", giveBack);
   if ((request.headersDistinct["host"]?.length ?? 0) > 1) return refuse(400, "there must be only one Host header");
+  if (memory.isRejected === true) return deny();
   request.on("data", (part: Buffer) => {
-    if (bytes + part.length > budget.bodyBytesMax) return refuse(413, `a body must have at most ${budget.bodyBytesMax} bytes`);
-    if (!budget.grow(bytes, bytes + part.length)) return refuse(503, "too many large requests are under way");
+    const total = bytes + part.length;
+    if (ticket !== undefined && total > UNAUTHENTICATED_BYTES_MAX) return deny();
+    if (total > budget.bodyBytesMax) return refuse(413, `a body must have at most ${budget.bodyBytesMax} bytes`);
+    if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + part.length);
+    else if (!budget.grow(bytes, total)) return refuse(503, "too many large requests are under way");
     bytes += part.length;
     parts.push(part);
   });
   request.on("end", () => {
     // If the client is already gone, there will be no event that says so.
-    if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(parts), unsent }));
+    if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(parts), unsent }), false);
   });
 }
 

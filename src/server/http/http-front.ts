@@ -10,13 +10,13 @@ import { TLSSocket } from "node:tls";
 import { setTimeout } from "node:timers/promises";
 import type { WebSocket } from "ws";
 import type { ServedMethod } from "../../api/index.ts";
-import { callPeerOf, RpcError, type HttpExchange } from "../../rpc/index.ts";
+import { callPeerOf, RpcError, TICKET_REQUEST_BYTES, type Admission, type HttpExchange, type Ticket } from "../../rpc/index.ts";
 import { EngineError } from "../../errors.ts";
 import type { FaultListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
-import { Gateway } from "./gateway.ts";
+import { Gateway, refuse as refuseGatewayCall } from "./gateway.ts";
 import { refuse } from "./http1-server.ts";
-import { collectHttp1, Http2Call, targetOf, type HttpCall } from "./http-call.ts";
+import { collectHttp1, Http1Head, Http2Call, targetOf, type HttpCall } from "./http-call.ts";
 import { respondError } from "./http-errors.ts";
 import { refusalOf, type GuardOptions } from "./origin-guard.ts";
 import { Pipeline } from "./pipeline.ts";
@@ -27,6 +27,9 @@ import type { ResolvedServeOptions } from "../serve-options.ts";
 import { declineUpgrade, isWebSocket, WebSockets } from "./web-socket.ts";
 
 const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
+
+/** The memory of a header name or value, besides its characters. */
+const HEADER_BYTES = 32;
 
 /** How many times larger a request may be as JSON than over gRPC. */
 export const JSON_FACTOR = 2;
@@ -46,13 +49,20 @@ export class HttpFront {
   readonly #guard: GuardOptions;
   readonly #bodies: BodyBudget;
   readonly #answers: UnsentAnswers;
-  readonly #webSockets: WebSockets;
+  readonly #admission: Admission;
+  /** Pipelined requests are counted before their credentials are checked, so they have their own budget. */
+  readonly #pipelined: BodyBudget;
+  readonly #unauthenticatedAnswers: UnsentAnswers;
+  readonly #webSockets: WebSockets = new WebSockets();
   readonly #underWay = new Set<ServerResponse | WebSocket>();
   readonly #pipelines = new WeakMap<Socket, Pipeline>();
 
   constructor(parts: {
     readonly routes: Routes;
     readonly strangers: Strangers;
+    readonly admission: Admission;
+    /** The memory for unread responses to unauthenticated clients. */
+    readonly unauthenticatedBytesMax: number;
     readonly methods: readonly ServedMethod[];
     readonly options: ResolvedServeOptions;
     readonly clientUrls: () => readonly string[];
@@ -71,21 +81,66 @@ export class HttpFront {
     this.#guard = { allowedHosts: [], allowedOrigins: [], ...options.http, advertised: clientUrls };
     this.#bodies = new BodyBudget(JSON_FACTOR * options.requestBytesMax, bodiesBytesMax);
     this.#answers = new UnsentAnswers(Math.ceil(answersBytesMax * JSON_SHARE), parts.collect);
-    this.#webSockets = new WebSockets(this.#answers);
+    this.#admission = parts.admission;
+    this.#pipelined = new BodyBudget(0, bodiesBytesMax);
+    this.#unauthenticatedAnswers = new UnsentAnswers(parts.unauthenticatedBytesMax);
+  }
+
+  /** Returns whether the request target leads to a method or route that checks credentials. */
+  isProtected(target: string): boolean {
+    const { path } = targetOf(target);
+    return this.#gateway?.isProtected(path) === true || this.#routes.isProtected(path);
   }
 
   onHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
     if (this.#strangers.isAskedToLeave(callPeerOf(socket))) response.setHeader("connection", "close");
     let pipeline = this.#pipelines.get(socket);
-    if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#bodies)));
+    if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined)));
     pipeline.add(response, () => {
-      collectHttp1(request, response, { bodies: this.#bodies, answers: this.#answers }, (call) => {
-        this.#underWay.add(response);
-        response.once("close", () => this.#underWay.delete(response));
-        this.#handle(call);
+      this.#admit(request, response, (ticket, isRejected) => {
+        const memory = { bodies: this.#bodies, answers: this.#answersOf(ticket), ticket, isRejected };
+        collectHttp1(request, response, memory, (call, isDenied) => {
+          this.#underWay.add(response);
+          response.once("close", () => this.#underWay.delete(response));
+          this.#handle(call, ticket, isDenied);
+        });
       });
     });
+  }
+
+  /** Calls `serve` after admission, with a ticket if the request is unauthenticated. The ticket lasts until `ending` closes. */
+  #admit(
+    request: IncomingMessage,
+    ending: ServerResponse | Duplex,
+    serve: (ticket: Ticket | undefined, isRejected: boolean) => void,
+  ): void {
+    if (!this.#admission.isActive) return serve(undefined, false);
+    const { socket } = request;
+    const head = new Http1Head(request);
+    const { host, isSecure, peer } = head;
+    const headers = {
+      isGrpc: false,
+      path: request.url ?? "/",
+      host,
+      isSecure,
+      peer,
+      header: (name: string) => head.header(name),
+    };
+    const ticket = this.#admission.admit(headers, () => socket.destroy());
+    if (ticket === undefined) return serve(undefined, false);
+    request.on("error", () => {});
+    ending.on("error", () => {}).once("close", () => ticket.release());
+    ticket.charge(
+      request.rawHeaders.reduce((bytes, text) => bytes + HEADER_BYTES + text.length, TICKET_REQUEST_BYTES + headers.path.length),
+    );
+    void ticket.verdict.then((verdict) => {
+      if (!socket.destroyed) serve(verdict === "authenticated" ? undefined : ticket, verdict === "rejected");
+    });
+  }
+
+  #answersOf(ticket: Ticket | undefined): UnsentAnswers {
+    return ticket === undefined ? this.#answers : this.#unauthenticatedAnswers;
   }
 
   /**
@@ -101,10 +156,13 @@ export class HttpFront {
     const isSecure = socket instanceof TLSSocket;
     const status = refusalOf({ host, isSecure, header }, this.#guard)?.status ?? (gateway?.has(path) === true ? undefined : 404);
     if (status !== undefined) return refuse(status, socket);
-    this.#webSockets.open(request, socket, head, (webSocket, call) => {
-      this.#underWay.add(webSocket);
-      webSocket.once("close", () => this.#underWay.delete(webSocket));
-      gateway?.converse(call);
+    this.#admit(request, socket, (ticket, isRejected) => {
+      this.#webSockets.open(request, socket, { head, answers: this.#answersOf(ticket), ticket }, (webSocket, call) => {
+        this.#underWay.add(webSocket);
+        webSocket.once("close", () => this.#underWay.delete(webSocket));
+        if (isRejected) refuseGatewayCall(call, ticket!.deny());
+        else gateway?.converse(call, ticket);
+      });
     });
   }
 
@@ -128,20 +186,18 @@ export class HttpFront {
   }
 
   onHttp2(exchange: HttpExchange): void {
-    this.#handle(new Http2Call(exchange));
+    this.#handle(new Http2Call(exchange), exchange.ticket, exchange.isDenied);
   }
 
-  #handle(call: HttpCall): void {
+  #handle(call: HttpCall, ticket: Ticket | undefined, isDenied: boolean): void {
     const refusal = refusalOf(call, this.#guard);
     if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
-    this.#route(call).catch((error: unknown) => {
+    const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
+    if (isDenied) return (gateway === undefined ? respondError : refuseGatewayCall)(call, ticket!.deny());
+    (gateway?.handle(call, ticket) ?? this.#routes.answer(call)).catch((error: unknown) => {
       // A path may have a key in it, which does not belong in the log.
       if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
       respondError(call, error);
     });
-  }
-
-  #route(call: HttpCall): Promise<void> {
-    return this.#gateway?.has(call.path) === true ? this.#gateway.handle(call) : this.#routes.answer(call);
   }
 }

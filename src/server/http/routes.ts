@@ -87,7 +87,7 @@ function tableOf({ backend, methods, metrics, metricsAccess }: Omit<RouteParts, 
       method: "GET",
       rule: METRICS_RULES[metricsAccess],
       isMonitoring: true,
-      answer: async ({ call }) => call.respond(200, { "content-type": metrics.contentType }, await metrics.text()),
+      answer: async ({ call }) => call.respond(200, { "content-type": metrics.contentType }, await metrics.render()),
     },
     { ...probe, operation: "Health", path: /^\/health$/, answer: ({ call }) => answerHealth(backend, call) },
     {
@@ -114,6 +114,11 @@ export class Routes {
       };
       return { ...route, guard: new Guard(parts, { operation: route.operation, kind: "unary", rule: route.rule, handler }) };
     });
+  }
+
+  /** Returns whether a route at the path checks credentials. */
+  isProtected(path: string): boolean {
+    return this.table.some((route) => route.rule.judging !== "open" && route.path.test(path));
   }
 
   /** Answers a request. Rejects with the error that must be its answer. */

@@ -6,6 +6,7 @@
 import type { IncomingMessage, Server } from "node:http";
 import type { Duplex } from "node:stream";
 import type { WebSocket, WebSocketServer } from "ws";
+import { TICKET_ITEM_BYTES, type Ticket } from "../../rpc/index.ts";
 import { Http1Head, type HttpCall } from "./http-call.ts";
 import loadWs from "./load-ws.cts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
@@ -35,24 +36,20 @@ function bytesOf(part: string | Uint8Array): Uint8Array {
 
 /** Takes requests to change to another protocol from a server of node:http. */
 export class WebSockets {
-  readonly #answers: UnsentAnswers;
   #server: WebSocketServer | undefined;
-
-  constructor(answers: UnsentAnswers) {
-    this.#answers = answers;
-  }
 
   /** Opens the WebSocket, or answers with an error. */
   open(
     request: IncomingMessage,
     socket: Duplex,
-    head: Buffer,
+    { head, answers, ticket }: { readonly head: Buffer; readonly answers: UnsentAnswers; readonly ticket: Ticket | undefined },
     onOpen: (webSocket: WebSocket, call: WebSocketCall) => void,
   ): void {
     this.#server ??= createWebSocketServer();
     this.#server.handleUpgrade(request, socket, head, (webSocket) => {
       watchOver(webSocket);
-      onOpen(webSocket, new WebSocketCall(webSocket, request, this.#answers));
+      if (ticket !== undefined) limitFrames(webSocket, socket, ticket);
+      onOpen(webSocket, new WebSocketCall(webSocket, request, answers));
     });
   }
 }
@@ -86,6 +83,17 @@ export function declineUpgrade(server: Server, request: IncomingMessage, socket:
   }
   socket.unshift(Buffer.concat([Buffer.from(`${text}\r\n`, "latin1"), head]));
   server.emit("connection", socket);
+}
+
+/** Charges an unauthenticated client for every byte and ping, because `ws` buffers fragments and pongs on its own. */
+function limitFrames(webSocket: WebSocket, socket: Duplex, ticket: Ticket): void {
+  let bytes = 0;
+  const charge = (more: number): void => {
+    ticket.charge(more);
+    if ((bytes += more) > 2 * MESSAGE_BYTES_MAX) socket.destroy();
+  };
+  socket.on("data", (chunk: Buffer) => charge(chunk.length));
+  webSocket.on("ping", () => charge(TICKET_ITEM_BYTES));
 }
 
 /** Ends a connection whose client does not answer a ping. */

@@ -10,6 +10,7 @@ import { Logins } from "../../api/logins/logins.ts";
 import type { Engine } from "../../client/engine.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { RpcServer } from "../../rpc/index.ts";
+import { RequestAdmission } from "../admission.ts";
 import { CallCounts, createCallCounts } from "../call-counts.ts";
 import { createBufferCollector } from "../../host/buffer-collector.ts";
 import { RareLines } from "../../host/rare-lines.ts";
@@ -26,6 +27,11 @@ import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 
 /** A client may cancel all its running calls at once. */
 const RESETS_BURST_MIN = 1_000;
+
+/** The most memory for unauthenticated requests. It holds about 3,500 logins. */
+const UNAUTHENTICATED_BUDGET_MAX = 16 << 20;
+/** One unauthenticated connection is allowed for so many bytes of the memory for requests. */
+const UNAUTHENTICATED_CONNECTION_BYTES = 16_384;
 
 /** Names one front end of a server. */
 export interface FrontEndPlace {
@@ -85,13 +91,25 @@ export class FrontEnd {
     const memory = memoryOf(options, place.frontEnds);
     const connectionsMax = Math.ceil(options.connectionsMax / place.frontEnds);
     const strangers = new Strangers({
-      countMax: Math.ceil(connectionsMax / 2),
+      countMax: Math.ceil(Math.min(connectionsMax / 2, memory.requestsBytesMax / UNAUTHENTICATED_CONNECTION_BYTES)),
+      onEvicted: () => metrics.onEvicted(),
       isAuthEnabled: () => backend.internals.gate.accounts.isEnabled,
       askToLeave: (socket) => this.#rpc.drain(socket),
     });
     backend.onUserCall = (peer) => strangers.welcome(peer);
     this.routes = new Routes({ backend, logins, methods, metrics, metricsAccess: options.http?.metrics ?? "open" });
+    const protectedMethods = new Set(methods.filter(({ isProtected }) => isProtected).map(({ method }) => method.path));
+    const unauthenticatedBytesMax = Math.min(UNAUTHENTICATED_BUDGET_MAX, Math.ceil(memory.requestsBytesMax / 2));
+    const admission = new RequestAdmission({
+      backend,
+      logins,
+      bytesMax: unauthenticatedBytesMax,
+      isProtected: ({ isGrpc, path }) => (isGrpc ? protectedMethods.has(path) : this.#front.isProtected(path)),
+      onEvicted: () => metrics.onEvicted(),
+    });
     this.#front = new HttpFront({
+      admission,
+      unauthenticatedBytesMax,
       routes: this.routes,
       strangers,
       methods,
@@ -109,6 +127,7 @@ export class FrontEnd {
       memory,
       front: this.#front,
       http1: this.#http1,
+      admission,
       onFault,
     });
     const reserve = new DescriptorReserve(() => {
@@ -186,9 +205,10 @@ function createRpcServer(parts: {
   readonly memory: ClientMemory;
   readonly front: HttpFront;
   readonly http1: HttpServer | undefined;
+  readonly admission: RequestAdmission;
   readonly onFault: FaultListener;
 }): RpcServer {
-  const { methods, options, memory, front, http1, onFault } = parts;
+  const { methods, options, memory, front, http1, admission, onFault } = parts;
   const server = new RpcServer({
     ...(http1 === undefined ? {} : { http1, onHttpRequest: (exchange) => front.onHttp2(exchange) }),
     limits: {
@@ -203,6 +223,7 @@ function createRpcServer(parts: {
     connectionMemoryBytesMax: Math.ceil(memory.requestsBytesMax / 2),
     memoryBytesMax: memory.requestsBytesMax,
     sendMemoryBytesMax: memory.answersBytesMax,
+    admission,
     onHandlerFailure: onFault,
   });
   for (const { method, handler } of methods) server.add(method, handler);

@@ -95,7 +95,7 @@ void test(
     assert.equal((await engine.get("k3"))?.text(), "v");
     const [member] = (await clients[0]!.call("etcdserverpb.Cluster", "MemberList", {})).members;
     assert.deepEqual(member?.clientURLs, [`http://${address}`]);
-    const here = await first.metrics.text();
+    const here = Buffer.from(await first.metrics.render()).toString();
     const there = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
     for (const text of [here, there]) {
       assert.match(text, /grpc_server_handled_total\{[^}]*grpc_method="Put",grpc_code="OK"\} 12\n/);

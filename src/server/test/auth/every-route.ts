@@ -34,6 +34,11 @@ const CASES: readonly (readonly [needs: Expectation["needs"], request: string, m
   ["nothing", "GET /version"],
 ];
 
+/** At least one request for each route, as routesWithoutCase() verifies. */
+export const ROUTE_REQUESTS: readonly { readonly method: string; readonly path: string; readonly isOpen: boolean }[] = CASES.map(
+  ([needs, request]) => ({ method: request.split(" ")[0]!, path: request.split(" ")[1]!, isOpen: needs === "nothing" }),
+);
+
 async function send(server: PlantedServer, request: string, token: string | undefined): Promise<Reply> {
   const [method, path] = request.split(" ") as [string, string];
   const headers = token === undefined ? {} : { authorization: token };

@@ -1,0 +1,87 @@
+/**
+ * Admission control for requests whose client is not known to be authenticated. The server's owner
+ * inspects the headers and may issue a ticket. Nothing of such a request is decoded before the ticket's
+ * verdict, and its memory is charged to the ticket instead of the budgets of authenticated clients.
+ */
+import type { HeaderBlock } from "../hpack/header-field.ts";
+import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
+import type { CallPeer } from "./peer.ts";
+import type { RpcError } from "./status.ts";
+
+/** The largest message or HTTP body of an unauthenticated client. A login needs less than half of it. */
+export const UNAUTHENTICATED_BYTES_MAX = 8_192;
+/** The most messages that an unauthenticated client may send on one stream. */
+export const UNAUTHENTICATED_MESSAGES_MAX = 16;
+/** The estimated memory of an open request, besides its headers and body. Whoever gets a ticket charges it first. */
+export const TICKET_REQUEST_BYTES = 4_096;
+/** The memory of a buffered frame or a decoded message, besides its bytes. */
+export const TICKET_ITEM_BYTES = 512;
+
+/** "limited": the request is served within the limits above. "rejected": it fails with deny(). */
+export type Verdict = "authenticated" | "limited" | "rejected";
+
+export interface Ticket {
+  /** Never rejects. After "authenticated", the ticket is released. */
+  readonly verdict: Promise<Verdict>;
+  /** May evict the request before it returns. */
+  charge(bytes: number): void;
+  /** Must be called when the response has been sent or dropped. */
+  release(): void;
+  /** Returns the error for a request that is rejected, or that exceeds a limit of unauthenticated clients. */
+  deny(): RpcError;
+}
+
+/** What is known of a request before its body. */
+export interface RequestHeaders {
+  readonly isGrpc: boolean;
+  readonly path: string;
+  readonly host: string;
+  readonly isSecure: boolean;
+  readonly peer: CallPeer;
+  header(name: string): string | undefined;
+}
+
+export interface Admission {
+  /** While false, every request is trusted. */
+  readonly isActive: boolean;
+  /** Returns undefined for an authenticated request. `evict` aborts the request. */
+  admit(headers: RequestHeaders, evict: () => void): Ticket | undefined;
+}
+
+/** Buffers a request until its verdict. The stream's window is not replenished meanwhile. */
+export class PendingRequest implements StreamListener {
+  readonly #stream: Stream;
+  readonly #ticket: Ticket;
+  #frames: Buffer[] = [];
+
+  constructor(stream: Stream, ticket: Ticket) {
+    this.#stream = stream;
+    this.#ticket = ticket;
+  }
+
+  onHeaders(_block: HeaderBlock, _end: boolean): void {}
+
+  onData(source: Buffer, start: number, end: number): void {
+    if (start === end) return;
+    // A view would keep the socket's whole read buffer in memory.
+    this.#frames.push(Buffer.from(new Uint8Array(source.subarray(start, end)).buffer));
+    this.#ticket.charge(TICKET_ITEM_BYTES + end - start);
+  }
+
+  onWritable(): void {}
+
+  onReset(_reset: StreamReset): void {
+    this.#frames = [];
+  }
+
+  /** Passes everything that has arrived to the listener that `open` returns. */
+  resume(open: (end: boolean) => StreamListener): void {
+    const stream = this.#stream;
+    const frames = this.#frames.splice(0);
+    const { remoteEnded } = stream;
+    const listener = open(remoteEnded && frames.length === 0);
+    stream.listener = listener;
+    for (const [at, frame] of frames.entries())
+      if (!stream.isClosed) listener.onData(frame, 0, frame.length, remoteEnded && at === frames.length - 1);
+  }
+}

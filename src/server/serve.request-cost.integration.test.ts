@@ -1,0 +1,208 @@
+/**
+ * Sends inputs just over each limit to every RPC and route, and checks the rejection, and the CPU time and
+ * memory that the server spends on it. The RPCs and routes come from the server's own tables.
+ */
+import assert from "node:assert/strict";
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { request as httpRequest } from "node:http";
+import { connect, type ClientHttp2Session } from "node:http2";
+import { text } from "node:stream/consumers";
+import { after, before, test } from "node:test";
+import { gzipSync } from "node:zlib";
+import { WebSocket } from "ws";
+import { RULES } from "../api/auth/rules.ts";
+import { requestFieldsMax } from "../api/codec/request-limits.ts";
+import { fieldsOf, fieldTypeOf } from "../api/schema/messages.ts";
+import { gatewayPathsOf } from "../api/schema/services.ts";
+import { UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX } from "../rpc/index.ts";
+import { grpcMessage } from "../rpc/test/raw-peer.ts";
+import { ROUTE_REQUESTS } from "./test/auth/every-route.ts";
+import { RPCS, type Call } from "./test/auth/ways.ts";
+import type { Cost } from "./test/measured-server.ts";
+
+const SOON = { timeout: 300_000 };
+const REQUEST_BYTES_MAX = 256 << 10;
+/** CPU time is far above the usual millisecond, because compilation and collections fall on some request. */
+const UNAUTHENTICATED_COST_MAX: Cost = { cpuMs: 250, allocatedBytes: 4 << 20 };
+const AUTHENTICATED_COST_MAX: Cost = { cpuMs: 1_000, allocatedBytes: 32 << 20 };
+const NO_USER = /user name is empty|get a token/;
+const BAD_TOKEN = "aaaaaaaaaaaaaaaa.1";
+
+const child = fork(new URL("test/measured-server.js", import.meta.url), [String(REQUEST_BYTES_MAX)], {
+  execArgv: ["--expose-gc", "--min-semi-space-size=64", "--max-semi-space-size=64"],
+});
+let server: { readonly address: string; readonly token: string };
+let session: ClientHttp2Session;
+before(async () => {
+  [server] = await once(child, "message");
+  session = connect(`http://${server.address}`);
+});
+after(() => {
+  session.destroy();
+  child.kill();
+});
+
+async function measure(): Promise<Cost> {
+  child.send({});
+  return (await once(child, "message"))[0] as Cost;
+}
+
+/** Checks the outcome and the cost of one request after another. */
+class Meter {
+  readonly #worst = { cpuMs: 0, allocatedBytes: 0, requests: 0 };
+
+  async check(name: string, send: () => Promise<string>, expected: RegExp, max = UNAUTHENTICATED_COST_MAX): Promise<void> {
+    if (this.#worst.requests++ === 0) await measure();
+    assert.match(await send(), expected, name);
+    const cost = await measure();
+    for (const key of ["cpuMs", "allocatedBytes"] as const) {
+      assert.ok(cost[key] <= max[key], `${name}: ${key} is ${cost[key]}`);
+      this.#worst[key] = Math.max(this.#worst[key], Math.round(cost[key]));
+    }
+  }
+
+  toString(): string {
+    return `worst costs: ${JSON.stringify(this.#worst)}`;
+  }
+}
+
+/** Resolves with the HTTP status, the gRPC status and the body. */
+function overHttp2(headers: Readonly<Record<string, string>>, body: Uint8Array): Promise<string> {
+  const stream = session.request(headers, { endStream: false });
+  let seen = "";
+  const note = (fields: Record<string, unknown>): void =>
+    void (seen += `${String(fields[":status"])} ${decodeURIComponent(String(fields["grpc-message"]))} `);
+  stream
+    .on("response", note)
+    .on("trailers", note)
+    .on("error", () => {});
+  stream.on("data", (chunk: Buffer) => (seen += chunk.toString())).end(body);
+  return new Promise((resolve) => stream.on("close", () => resolve(seen)));
+}
+
+function overGrpc({ path }: Call, body: Uint8Array, headers: Readonly<Record<string, string>> = {}): Promise<string> {
+  return overHttp2({ ":method": "POST", ":path": path, "content-type": "application/grpc", ...headers }, body);
+}
+
+function overHttp1(
+  method: string,
+  path: string,
+  body: Uint8Array,
+  headers: Readonly<Record<string, string>> = {},
+): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const options = { method, headers: { ...headers, "content-length": body.length } };
+    httpRequest(`http://${server.address}${path}`, options, (response) =>
+      resolve(text(response).then((all) => `${response.statusCode} ${all}`)),
+    )
+      .on("error", reject)
+      .end(body);
+  });
+}
+
+async function overWebSocket(path: string, message: string): Promise<string> {
+  const socket = new WebSocket(`ws://${server.address}${path}`);
+  let seen = "";
+  socket.on("open", () => socket.send(message)).on("message", (data: Buffer) => (seen += data.toString()));
+  await once(socket, "close");
+  return seen;
+}
+
+function isOpen({ service, method }: Call): boolean {
+  return (RULES[service] as Readonly<Record<string, { readonly judging: string }>>)[method]!.judging === "open";
+}
+
+function denialOf(rpc: Call): RegExp {
+  return isOpen(rpc) ? /without credentials is limited/ : NO_USER;
+}
+
+/** Returns a request that repeats one empty field, the costliest that its type has. */
+function withFields({ requestType }: Call, count: number): { readonly proto: Buffer; readonly json: Buffer } {
+  const fields = fieldsOf(requestType).map(([name, row]) => ({ ...fieldTypeOf(row), name, number: row[0] }));
+  const delimited = fields.filter(({ kind, number }) => ["message", "bytes", "string"].includes(kind) && number < 16);
+  const list = delimited.find(({ label }) => label === "repeated");
+  const tag = ((list ?? delimited[0])?.number ?? 15) * 8 + 2;
+  const elements = Array.from({ length: count }, () => (list?.kind === "message" ? {} : ""));
+  return {
+    proto: Buffer.alloc(2 * count, Uint8Array.of(tag, 0)),
+    json: Buffer.from(JSON.stringify({ [list?.name ?? "unknown"]: elements })),
+  };
+}
+
+test("every RPC rejects input just over each limit of gRPC at a bounded cost", SOON, async (context) => {
+  const meter = new Meter();
+  for (const rpc of RPCS) {
+    const check = (input: string, body: Buffer, expected: RegExp, headers: Readonly<Record<string, string>> = {}) =>
+      meter.check(
+        `${rpc.name}, ${input}`,
+        () => overGrpc(rpc, body, headers),
+        expected,
+        headers["token"] === server.token ? AUTHENTICATED_COST_MAX : UNAUTHENTICATED_COST_MAX,
+      );
+    // These bytes are malformed, so a denial shows that they were never decoded.
+    const long = Buffer.alloc(UNAUTHENTICATED_BYTES_MAX + 1);
+    await check("too long", grpcMessage(long), denialOf(rpc));
+    await check("too long once inflated", grpcMessage(gzipSync(long), 1), denialOf(rpc), { "grpc-encoding": "gzip" });
+    await check("too long with a bad token", grpcMessage(long), isOpen(rpc) ? denialOf(rpc) : /invalid auth token/, {
+      token: BAD_TOKEN,
+    });
+    const many = grpcMessage(withFields(rpc, requestFieldsMax(rpc.requestType) + 1).proto);
+    const tooMany = /more than \d+ fields|too many operations/;
+    await check("too many fields", many, new RegExp(`${tooMany.source}|${NO_USER.source}`));
+    await check("too many fields from a user", many, tooMany, { token: server.token });
+    await check("too long from a user", grpcMessage(Buffer.alloc(REQUEST_BYTES_MAX + 1)), /larger than max/, {
+      token: server.token,
+    });
+    const messages = Buffer.concat(Array.from({ length: UNAUTHENTICATED_MESSAGES_MAX + 1 }, () => grpcMessage(Buffer.alloc(0))));
+    await check("too many messages", messages, rpc.kind === "bidi" ? NO_USER : /more than one message/);
+  }
+  context.diagnostic(String(meter));
+});
+
+test("every path of the gateway rejects input just over each limit at a bounded cost", SOON, async (context) => {
+  const meter = new Meter();
+  for (const rpc of RPCS) {
+    for (const path of gatewayPathsOf(rpc.service, rpc.method)) {
+      const long = Buffer.alloc(UNAUTHENTICATED_BYTES_MAX + 1, `{"a":"${"a".repeat(UNAUTHENTICATED_BYTES_MAX - 7)}"}`);
+      await meter.check(`${path}, too long`, () => overHttp1("POST", path, long), denialOf(rpc));
+      await meter.check(
+        `${path}, too long over HTTP/2`,
+        () => overHttp2({ ":method": "POST", ":path": path }, long),
+        denialOf(rpc),
+      );
+      await meter.check(`${path}, too long over a WebSocket`, () => overWebSocket(path, String(long)), denialOf(rpc));
+      const { json } = withFields(rpc, requestFieldsMax(rpc.requestType));
+      const asUser = (): Promise<string> => overHttp1("POST", path, json, { authorization: server.token });
+      await meter.check(`${path}, too many fields`, asUser, /^400 .*more than \d+ fields/, AUTHENTICATED_COST_MAX);
+      if (rpc.kind !== "bidi") continue;
+      const messages = "{}".repeat(UNAUTHENTICATED_MESSAGES_MAX + 1);
+      await meter.check(`${path}, too many messages`, () => overHttp1("POST", path, Buffer.from(messages)), NO_USER);
+      await meter.check(`${path}, too many messages over a WebSocket`, () => overWebSocket(path, messages), NO_USER);
+    }
+  }
+  context.diagnostic(String(meter));
+});
+
+test("every route rejects a body just over each limit at a bounded cost", SOON, async (context) => {
+  const meter = new Meter();
+  const long = Buffer.alloc(UNAUTHENTICATED_BYTES_MAX + 1);
+  for (const { method, path, isOpen: isOpenRoute } of ROUTE_REQUESTS) {
+    const denial = isOpenRoute ? /^429 / : /^401 /;
+    await meter.check(`${method} ${path}`, () => overHttp1(method, path, long), denial);
+    await meter.check(`${method} ${path} over HTTP/2`, () => overHttp2({ ":method": method, ":path": path }, long), denial);
+    const asUser = (): Promise<string> =>
+      overHttp2({ ":method": method, ":path": path, authorization: server.token }, Buffer.alloc(2 * REQUEST_BYTES_MAX + 1));
+    await meter.check(`${method} ${path} from a user`, asUser, /^413 /, AUTHENTICATED_COST_MAX);
+  }
+  context.diagnostic(String(meter));
+});
+
+test("the meter detects a request that costs more than its limit", SOON, async () => {
+  const txn = RPCS.find(({ name }) => name === "KV.Txn")!;
+  const body = grpcMessage(withFields(txn, requestFieldsMax(txn.requestType)).proto);
+  await assert.rejects(
+    new Meter().check("the largest transaction", () => overGrpc(txn, body, { token: server.token }), /too many operations/),
+    /allocatedBytes is/,
+  );
+});

@@ -1,0 +1,29 @@
+/**
+ * A server with users in a child process, which reports what its requests cost. It answers each message
+ * with the CPU time and the allocations since the message before. It needs --expose-gc, and a young
+ * generation so large that nothing is collected in between.
+ */
+import { startWithUsers, tokenOf } from "./http-users.ts";
+
+export interface Cost {
+  readonly cpuMs: number;
+  readonly allocatedBytes: number;
+}
+
+const options = { requestBytesMax: Number(process.argv[2]) };
+const { address } = await startWithUsers({ after: () => {} }, options, { thread: "inline" });
+const collect = globalThis.gc as unknown as (options: { readonly type: "minor" }) => void;
+const read = (): Cost => {
+  const [{ user, system }, { heapUsed, arrayBuffers }] = [process.cpuUsage(), process.memoryUsage()];
+  return { cpuMs: (user + system) / 1_000, allocatedBytes: heapUsed + arrayBuffers };
+};
+let before = read();
+process.on("message", () => {
+  const { cpuMs, allocatedBytes } = read();
+  const cost = { cpuMs: cpuMs - before.cpuMs, allocatedBytes: allocatedBytes - before.allocatedBytes };
+  collect({ type: "minor" });
+  before = read();
+  process.send!(cost);
+});
+process.on("disconnect", () => process.exit());
+process.send!({ address, token: await tokenOf(address, "root") });
