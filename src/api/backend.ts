@@ -32,6 +32,7 @@ import type { Client } from "../client/client.ts";
 import { createUserClient } from "../client/opening/user-client.ts";
 import type { WatchRights } from "../client/watches/judged-watch.ts";
 import { ANONYMOUS, type Caller } from "../core/kv/accounts/caller.ts";
+import { quotaOf } from "../core/kv/accounts/user-quota.ts";
 import { auditDenial } from "../client/auth/audited-calls.ts";
 import { LocalMaintenance } from "../client/cluster/maintenance.ts";
 
@@ -184,8 +185,14 @@ export class Backend {
     return reads.accountsVersion() === gate.accounts.version ? found : "retry";
   }
 
-  /** Reads a range. `firstBytesMax` is the approximate size of the first page. */
-  async range(request: RangeRequest, consistency: Consistency, firstBytesMax: number = PAGE_BYTES): Promise<RangePages> {
+  /** Reads a range. `firstBytesMax` is the approximate size of the first page. Several pages count as a scan of `caller`. */
+  async range(
+    request: RangeRequest,
+    consistency: Consistency,
+    firstBytesMax: number = PAGE_BYTES,
+    caller?: Caller,
+  ): Promise<RangePages> {
+    const quota = quotaOf(this.#internals.gate.accounts, caller, "scansMax");
     const { calls } = this.#internals.context;
     const answers = this.#answers;
     let keptBytes = 0;
@@ -198,7 +205,7 @@ export class Backend {
           minRevision: 0,
           timeoutMs: REQUEST_TIMEOUT_MS,
         } as const;
-        const { call, reply } = calls.range({ ...order, ...freshness, pin: isFirst, pinned: pin });
+        const { call, reply } = calls.range({ ...order, ...freshness, pin: isFirst, pinned: pin, quota });
         if (isFirst) pin = call;
         return reply;
       },

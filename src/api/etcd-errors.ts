@@ -146,7 +146,7 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
         const text = `etcdserver: the answer exceeds ${error.details.max} bytes: set a limit, or use RangeStream`;
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, text);
       }
-      if (error.details.limit === "answerBytes")
+      if (error.details.limit === "answerBytes" || error.details.limit.startsWith("user."))
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
       return etcdError("tooManyRequests");
     case "NO_SPACE":

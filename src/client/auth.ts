@@ -42,7 +42,7 @@ export interface AuthStatus {
  */
 export type LimitsOf = { readonly user: string } | { readonly prefix: Key };
 
-/** The limits of a user or a prefix. All are whole numbers. What is left out has no limit. */
+/** The limits of a user or a prefix. All are whole numbers. What is left out has its default, or else no limit. */
 export interface UsageLimits {
   /**
    * The bytes of the live keys and their values. A prefix counts the keys under it, and a user all keys
@@ -57,6 +57,21 @@ export interface UsageLimits {
    * once, and more reject with OVERLOADED. Deletions and renewals of leases are not counted.
    */
   readonly operationsPerSecondMax?: number | undefined;
+  /**
+   * Only for users: the live leases that the user has created, including those of keys with `ttlMs`. One
+   * more rejects with OVERLOADED. Default: 250,000, and no limit with the role "root".
+   */
+  readonly leasesMax?: number | undefined;
+  /**
+   * Only for users: the sessions that deduplicate retried writes, one for each client of connect() that
+   * writes. A further client works without retries. Default: 1,024, and no limit with the role "root".
+   */
+  readonly sessionsMax?: number | undefined;
+  /**
+   * Only for users: the open scans and multi-page ranges on each member. One more rejects with OVERLOADED.
+   * Default: 2,500, and no limit with the role "root".
+   */
+  readonly scansMax?: number | undefined;
 }
 
 export interface LimitStatus {
@@ -66,6 +81,9 @@ export interface LimitStatus {
     /** Both are counted only if there is `bytesMax` or `keysMax`. They are equal on all members. */
     readonly bytes: number | undefined;
     readonly keys: number | undefined;
+    /** Each is present only if its limit is set. */
+    readonly leases?: number;
+    readonly sessions?: number;
     /** These are of the member that answers. Operations count from when the limits were set, or it started. */
     readonly watches: number;
     readonly operations: number;

@@ -52,6 +52,6 @@ function inspectLimits(kv: KvMachine, of: Call<"inspect">["limitsOf"]): readonly
   const { limits } = kv.accounts;
   return (of === "all" ? [...limits.all()] : [limits.get(of) ?? []].flat()).map((limit) => {
     const amount = kv.amountOf(limit);
-    return { ...limit, keys: amount?.keys, bytes: amount?.bytes };
+    return { ...limit, keys: amount?.keys, bytes: amount?.bytes, held: kv.heldUnder(limit) };
   });
 }

@@ -202,7 +202,7 @@ class RemotePort implements NodePort, RouterListener {
       maintenance: engine.maintenance,
       cluster: engine.cluster,
       // An etcd wants to hash passwords itself. A client never changes its protocol.
-      auth: protocol === "etcd" ? new AuthCalls(internalsOf(engine)!.context, unhashed) : engine.auth,
+      auth: protocol === "etcd" ? new AuthCalls(internalsOf(engine)!.context, random, unhashed) : engine.auth,
       ref: () => (this.ref(), client as RemoteClient),
       unref: () => (this.unref(), client as RemoteClient),
       close,

@@ -46,6 +46,30 @@ test("a user who takes all scans of a member stops no short range", SOON, async 
   );
 });
 
+test("a user's limit of scans stops only that user, on every interface", SOON, async (context) => {
+  const { address, client, engine } = await startWithUsers(context);
+  await Promise.all(Array.from({ length: 30 }, (_, at) => engine.put(`a/${at}`, new Uint8Array(200_000))));
+  await engine.auth.setLimits({ user: "ann" }, { scansMax: 1, leasesMax: 0 });
+  const begin = (user: string) => engine.as(user).scan({ prefix: "a/" })[Symbol.asyncIterator]();
+  const stream = async (user: string): Promise<unknown> => {
+    const method = methodOf("etcdserverpb.KV", "RangeStream") as Method<unknown, unknown, "serverStream">;
+    const headers = ["token", await tokenOf(address, user)];
+    let parts = 0;
+    for await (const _ of client.rpc.serverStream(method, { key: bytes("a/"), range_end: bytes("a0") }, { headers })) parts++;
+    return parts;
+  };
+  const open = begin("ann");
+  await open.next();
+  await assert.rejects(begin("ann").next(), { code: "OVERLOADED", message: /limit of 1 scans/ });
+  assert.match(await outcomeOf(stream("ann")), /^8 .*limit of 1 scans/);
+  assert.equal(await outcomeOf(stream("root")), "ok");
+  await open.return?.();
+  assert.equal(await outcomeOf(stream("ann")), "ok");
+  await assert.rejects(engine.as("ann").put("a/t", "", { ttlMs: 1_000 }), { code: "OVERLOADED", message: /--leases/ });
+  assert.equal((await engine.auth.limits())[0]!.used.leases, 0);
+  await assert.rejects(engine.auth.setLimits({ prefix: "a/" }, { scansMax: 1 }), { code: "INVALID_ARGUMENT" });
+});
+
 test("the denied calls of strangers and users keep out no login and no administrator", SOON, async (context) => {
   const { engine } = await startWithUsers(context);
   const { gate } = internalsOf(engine)!;

@@ -8,6 +8,7 @@ import type { Gate } from "../../client/auth/gate.ts";
 import { PasswordThreads } from "../../client/auth/passwords.ts";
 import { ANONYMOUS, createCaller, isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
 import { NEEDS_USER } from "../../core/kv/accounts/judge.ts";
+import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { sourceOf } from "../../host/fair-share.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
@@ -36,6 +37,8 @@ export interface Login {
 export interface LoginPlace {
   /** The number of front ends that share the machine's cores. Default 1. */
   readonly frontEnds?: number | undefined;
+  /** Returns the id that signed tokens are bound to. */
+  readonly clusterId?: (() => string) | undefined;
   readonly log?: ((level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void) | undefined;
 }
 
@@ -85,7 +88,7 @@ export class Logins {
   readonly #waitingOf = new Map<string, number>();
   #waiting = 0;
 
-  constructor(gate: Gate, options: LoginOptions, { frontEnds, log }: LoginPlace = {}) {
+  constructor(gate: Gate, options: LoginOptions, { frontEnds, log, clusterId = () => "" }: LoginPlace = {}) {
     const { signedTokens: source, tokenTtlMs: ttlMs, oidc } = options;
     const clock = createNodeClock();
     const lines = new RareLines();
@@ -102,7 +105,7 @@ export class Logins {
     this.#own =
       source === undefined
         ? new SimpleTokens(gate, clock, ttlMs)
-        : new SignedTokens({ gate, clock, signatures, source, ttlMs, warn });
+        : new SignedTokens({ gate, clock, signatures, source, ttlMs, clusterId, warn });
     this.#issuer =
       oidc === undefined
         ? undefined
@@ -160,6 +163,22 @@ export class Logins {
       // of which this member has not heard yet.
       return this.#own.issue(createCaller({ user: name, revision }), { source: address, signal });
     });
+  }
+
+  /**
+   * Revokes the call's token on all members, and ends the streams that use it. Resolves with false if the
+   * call has no valid token of this cluster. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
+   */
+  async logOut(call: CallContext): Promise<boolean> {
+    try {
+      const { caller } = await this.identify(call);
+      // An invalid token must not cause a write.
+      if (caller.token !== undefined) await this.#gate.admit(caller, NEEDS_USER);
+      return await this.#gate.revoke(caller);
+    } catch (error) {
+      if (EngineError.is(error, "UNAUTHENTICATED")) return false;
+      throw error;
+    }
   }
 
   /**

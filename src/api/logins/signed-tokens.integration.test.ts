@@ -25,7 +25,7 @@ test("each kind of key signs tokens that every server with the key accepts", asy
   let ofAnotherKey = "a.b.c";
   for (const kind of KINDS) {
     const [token, other] = [await logIn(await start(kind), "ann"), await start(kind)];
-    assert.deepEqual(Object.keys(decodeJwt(token)), ["username", "revision", "exp"]);
+    assert.deepEqual(Object.keys(decodeJwt(token)), ["username", "revision", "exp", "cluster", "jti"]);
     assert.equal(await readWith(other, token), "ok", kind.algorithm);
     assert.equal(await readWith(other, ofAnotherKey), BAD_TOKEN, kind.algorithm);
     ofAnotherKey = token;
@@ -87,12 +87,15 @@ test("a token that is in use expires, and its stream ends with it only where a s
 
 test("a replaced key file is used at the first token of the new key, and old tokens hold", async (t) => {
   const privateKey = file("replaced", pem(curve().privateKey));
-  const { client } = await startWithAccounts(t, { signedTokens: { algorithm: "ES256", privateKey } });
+  const { client, engine } = await startWithAccounts(t, { signedTokens: { algorithm: "ES256", privateKey } });
   const old = await logIn(client, "ann");
   file("replaced", pem(EC.privateKey));
   assert.equal(await readWith(client, await sign(decodeJwt(old))), "ok");
   assert.equal(await readWith(client, old), "ok");
-  const { client: other } = await startWithAccounts(t, { signedTokens: { algorithm: "ES256", publicKey: pem(EC.publicKey) } });
+  const auth = { signedTokens: { algorithm: "ES256", publicKey: pem(EC.publicKey) } } as const;
+  const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, auth });
+  t.after(() => server.close({ timeoutMs: 0 }));
+  const other = new WireClient(t, server.addresses[0]!);
   assert.deepEqual([await readWith(other, await logIn(client, "ann")), await readWith(other, old)], ["ok", BAD_TOKEN]);
 });
 

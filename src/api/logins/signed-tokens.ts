@@ -1,17 +1,19 @@
 /**
  * Signed tokens (JWT) with etcd's claims: `username`, `revision` and `exp`. Each member checks
- * them alone, and they outlive restarts.
+ * them alone, and they outlive restarts. `jti` makes each token unique, so that it can be revoked alone.
+ * `cluster` ends it with a restore, which always creates a new cluster id.
  */
+import { randomBytes } from "node:crypto";
 import type { JWTPayload } from "jose";
 import type { Asker } from "../../client/auth/fair-turns.ts";
 import type { Gate } from "../../client/auth/gate.ts";
-import { createCaller, isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
+import { isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { etcdError } from "../etcd-errors.ts";
 import type { Signatures } from "./signatures.ts";
 import { TokenKeys, type AcceptedKey, type KeySource, type TokenAlgorithm } from "./token-keys.ts";
-import { badToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
+import { badToken, digestOf, withToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
 
 const LOOK_MS = 5_000;
 /**
@@ -26,6 +28,7 @@ export interface SignedTokenParts {
   readonly signatures: Signatures;
   readonly source: KeySource;
   readonly ttlMs: number;
+  readonly clusterId: () => string;
   readonly warn: LoginWarning;
 }
 
@@ -44,32 +47,36 @@ export class SignedTokens implements OwnTokens {
   }
 
   async issue({ user, revision }: Caller, asker: Asker): Promise<string> {
-    const { signatures, clock, ttlMs } = this.#parts;
+    const { signatures, clock, ttlMs, clusterId } = this.#parts;
     const key = this.#keys.signing;
     if (key === undefined) throw etcdError("verifyOnly");
     return signatures.run(asker, ({ SignJWT }) =>
-      new SignJWT({ username: user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000) })
+      new SignJWT({ username: user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000), cluster: clusterId() })
+        .setJti(randomBytes(9).toString("base64url"))
         .setProtectedHeader({ alg: this.#algorithm, typ: "JWT" })
         .sign(key),
     );
   }
 
   async verify(token: string, asker: Asker): Promise<KnownToken> {
-    const { gate, clock } = this.#parts;
+    const { gate, clock, clusterId } = this.#parts;
     const tried = this.#keys.accepted;
     let found = await this.#open(token, tried, asker);
     if (found === undefined && clock.now() - this.#lookedAt >= LOOK_PAUSE_MS) this.#look();
     if (found === undefined && this.#keys.accepted !== tried) found = await this.#open(token, this.#keys.accepted, asker);
     if (found === undefined) throw badToken("it has expired, or no key of this member has signed it");
-    const { username: user, revision, exp } = found.claims;
+    const { username: user, revision, exp, cluster } = found.claims;
     if (!isAccountName(user) || typeof revision !== "number" || !Number.isSafeInteger(revision) || revision < 1)
       throw badToken("it lacks the claims username and revision");
     if (revision > gate.accounts.revision) await gate.catchUp();
     // No new password could end a token that is ahead of the cluster.
     if (revision > gate.accounts.revision) throw badToken("its revision is one that this cluster has not reached");
+    if (cluster !== undefined && cluster !== clusterId()) throw badToken("it was issued by another cluster, or before a restore");
     const { key } = found;
+    // The signature is left out, because several signatures can be valid for the same claims.
+    const caller = withToken({ user, revision }, digestOf(token.slice(0, token.lastIndexOf("."))));
     const endsAtMs = exp! * 1_000;
-    return { caller: createCaller({ user, revision }), endsAtMs, use: () => clock.wallNow() < Math.min(endsAtMs, key.endsAtMs) };
+    return { caller, endsAtMs, use: () => clock.wallNow() < Math.min(endsAtMs, key.endsAtMs) };
   }
 
   close(): void {

@@ -6,11 +6,11 @@
  * A thread sees only its own uses. So it announces a token that is in use again from time to time,
  * and the client can still turn to another member after hours.
  */
-import { createHash, randomInt } from "node:crypto";
+import { randomInt } from "node:crypto";
 import type { Gate } from "../../client/auth/gate.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { Clock } from "../../host/clock.ts";
-import { badToken, type KnownToken, type OwnTokens } from "./tokens.ts";
+import { badToken, digestOf, withToken, type KnownToken, type OwnTokens } from "./tokens.ts";
 
 const LETTERS = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const LETTER_COUNT = 16;
@@ -56,9 +56,11 @@ export class SimpleTokens implements OwnTokens {
     this.close = gate.onLogin((caller, digest, ageMs) => this.#note(caller, digest, ageMs));
   }
 
-  async issue(caller: Caller): Promise<string> {
+  async issue(user: Caller): Promise<string> {
     const letters = Array.from({ length: LETTER_COUNT }, () => LETTERS[randomInt(LETTERS.length)]).join("");
+    // The letters have 91 random bits, so a fast hash is enough.
     const digest = digestOf(letters);
+    const caller = withToken(user, digest);
     const index = await this.#gate.announce(caller, digest);
     this.#note(caller, digest, 0);
     return `${letters}.${index}`;
@@ -123,9 +125,4 @@ export class SimpleTokens implements OwnTokens {
     ofUser.delete(digest);
     if (ofUser.size === 0) this.#ofUsers.delete(token.caller.user);
   }
-}
-
-/** The letters have 91 random bits, so a fast hash is enough. */
-function digestOf(letters: string): string {
-  return createHash("sha256").update(letters).digest("base64url");
 }

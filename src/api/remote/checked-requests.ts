@@ -133,9 +133,9 @@ function checkNextCommand(reader: command.CommandReader, place: number, limits: 
   if (fault !== undefined) throw refused(fault);
   if (reader.length > limits.requestBytesMax) throw refused("requestBytes", limits.requestBytesMax);
   demand(CLIENT_OPS.has(reader.op), "only members may send this command");
-  // Only a member may say that somebody has logged in.
-  if (reader.op === command.OP_ACCOUNTS)
-    demand(readAccountChange(reader.value())?.kind !== "logIn", "only members may send this");
+  // Only a member may say that somebody has logged in or out.
+  const change = reader.op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
+  demand(change?.kind !== "logIn" && change?.kind !== "logOut", "only members may send this");
   if (reader.op === command.OP_TXN) checkedTxn(reader.value(), limits);
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {

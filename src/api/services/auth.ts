@@ -2,7 +2,7 @@
  * The Auth service. Changes go through the log. Questions are answered from this thread's copy of the
  * accounts, which the guard has brought up to date (auth/rules.ts).
  */
-import { changeAccounts } from "../../client/auth/auth-calls.ts";
+import { changeAccounts, enablingChange } from "../../client/auth/auth-calls.ts";
 import { passwordProblem } from "../../client/auth/passwords.ts";
 import { bytesOfMapKey, mapKey } from "../../core/bytes.ts";
 import { isPasswordHash, type AccountChange } from "../../core/kv/accounts/account-change.ts";
@@ -51,7 +51,7 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
   return {
     AuthEnable: (_request, call, caller) => {
       if (call.peer.certificate === undefined && locksEverybodyOut(gate.accounts)) throw etcdError("rootHasNoPassword");
-      return change(call, caller, { kind: "enable" });
+      return change(call, caller, enablingChange(context.backend.random));
     },
     AuthDisable: (_request, call, caller) => change(call, caller, { kind: "disable" }),
     AuthStatus: () => ({ header: context.header(), enabled: gate.accounts.isEnabled, authRevision: gate.accounts.revision }),

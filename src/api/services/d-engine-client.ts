@@ -45,7 +45,7 @@ export function raftClientService(context: ServiceContext): ServiceHandlers<"d_e
   return {
     HandleClientWrite: (request, _call, caller) => answer(context, () => write(context, request, caller)),
     HandleClientRead: (request) => answer(context, () => read(context, request)),
-    HandleClientScan: (request) => scan(context, request),
+    HandleClientScan: (request, _call, caller) => scan(context, request, caller),
     Watch: (request, call, caller) => watch(context, request, call, caller),
     WatchMembership: (_request, call) => watchMembership(context, call),
   };
@@ -149,11 +149,17 @@ async function read(context: ServiceContext, request: ReadRequest): Promise<Clie
 async function scan(
   context: ServiceContext,
   { prefix }: ProtoMessage<"d_engine.client.ScanRequest">,
+  caller: Caller,
 ): Promise<MessageInit<"d_engine.client.ScanResponse"> | LongMessage> {
   // In this protocol, an empty prefix matches no key.
   if (prefix.length === 0) return { revision: context.backend.revision() };
   try {
-    const pages = await context.backend.range(prefixRange(prefix.slice(), { limit: 0, revision: undefined }), "linearizable");
+    const pages = await context.backend.range(
+      prefixRange(prefix.slice(), { limit: 0, revision: undefined }),
+      "linearizable",
+      undefined,
+      caller,
+    );
     const { revision } = pages.first;
     if (pages.isWhole) return { entries: unpack(pages.first), revision };
     const head = encodeProto("d_engine.client.ScanResponse", { revision });

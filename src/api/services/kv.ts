@@ -43,8 +43,8 @@ const NO_END = new Uint8Array(0);
 /** Returns the handlers. */
 export function kvService(context: ServiceContext): ServiceHandlers<"etcdserverpb.KV"> {
   return {
-    Range: (request, call) => range(context, request, call),
-    RangeStream: (request, call) => rangeStream(context, request, call),
+    Range: (request, call, caller) => range(context, request, call, caller),
+    RangeStream: (request, call, caller) => rangeStream(context, request, call, caller),
     Put: (request, call, caller) => put(context, request, call, caller),
     DeleteRange: (request, call, caller) => deleteRange(context, request, call, caller),
     Txn: (request, call, caller) => txn(context, request, call, caller),
@@ -56,6 +56,7 @@ function range(
   context: ServiceContext,
   request: RangeMessage,
   call: CallContext,
+  caller: Caller,
 ): RangeAnswer | Promise<RangeAnswer | LongMessage> | Later<Uint8Array> {
   checkRangeRequest(request);
   const { backend, heads } = context;
@@ -78,7 +79,7 @@ function range(
     }
     return waiter;
   }
-  return rangeAnswer(context, request);
+  return rangeAnswer(context, request, caller);
 }
 
 /** Waits for one read. It needs neither a closure nor a promise. */
@@ -101,10 +102,10 @@ class PointWaiter extends Later<Uint8Array> implements ReadWaiter {
   }
 }
 
-async function rangeAnswer(context: ServiceContext, request: RangeMessage): Promise<RangeAnswer | LongMessage> {
+async function rangeAnswer(context: ServiceContext, request: RangeMessage, caller: Caller): Promise<RangeAnswer | LongMessage> {
   try {
     const consistency = request.serializable ? "eventual" : "linearizable";
-    const pages = await context.backend.range(readRangeRequest(request), consistency, ANSWER_HELD_BYTES);
+    const pages = await context.backend.range(readRangeRequest(request), consistency, ANSWER_HELD_BYTES, caller);
     if (!pages.isWhole) return await longResponse(context, request, pages);
     const found = { ...pages.first, revision: headerRevision(context, request, pages.first) };
     if (!isSortedLate(request)) return encodeRangeResponse(context.heads, found);

@@ -3,6 +3,7 @@
  * own. An answer to Range that is too large for the memory is read twice: first to compute its
  * length, and then to send it.
  */
+import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { LongMessage, type ResponseStream } from "../../rpc/index.ts";
 import { keyAfter } from "../../core/bytes.ts";
 import { varintBytes, writeVarint } from "../codec/proto-writer.ts";
@@ -177,6 +178,7 @@ export async function rangeStream(
   context: ServiceContext,
   request: RangeMessage,
   call: ResponseStream<ServiceAnswer<"etcdserverpb.RangeStreamResponse">>,
+  caller: Caller,
 ): Promise<void> {
   checkRangeRequest(request);
   if (request.sort_order !== 0 && !(request.sort_order === 1 && request.sort_target === 0)) throw etcdError("streamSort");
@@ -186,7 +188,7 @@ export async function rangeStream(
   let found: RangePages | undefined;
   try {
     const consistency = request.serializable ? "eventual" : "linearizable";
-    found = await context.backend.range(readRangeRequest(request), consistency, SMALL_PAGE_BYTES);
+    found = await context.backend.range(readRangeRequest(request), consistency, SMALL_PAGE_BYTES, caller);
     const pages = isSortedLate(request) ? await sortedPages(request, found) : found;
     const end = { count: found.first.count, revision: headerRevision(context, request, found.first) };
     const encode = (page: PackedRange, isLast: boolean): Uint8Array =>

@@ -6,6 +6,7 @@ import { limitsChange } from "../../client/auth/auth-calls.ts";
 import { limitStatusesOf } from "../../client/calls/limit-errors.ts";
 import { refusalError } from "../../client/calls/refusal-errors.ts";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
@@ -20,11 +21,15 @@ import { withTimeLimit } from "../time-limit.ts";
 import { accountsCommand, nameOf } from "./role.ts";
 
 const SUBJECT_WORDS: readonly WordSpec[] = [{ name: "kind" }, { name: "name" }];
+/** In the order of LIMIT_NAMES. */
 const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { name: "bytes", kind: "number", value: "N", help: "Allows this many bytes of keys and values" },
   { name: "keys", kind: "number", value: "N", help: "Allows this many keys" },
   { name: "watches", kind: "number", value: "N", help: "Allows this many watches on each member" },
   { name: "operations", kind: "number", value: "N", help: "Allows this many operations per second on each member" },
+  { name: "leases", kind: "number", value: "N", help: "Allows a user this many leases (default: 250000)" },
+  { name: "sessions", kind: "number", value: "N", help: "Allows a user this many sessions of connect() (default: 1024)" },
+  { name: "scans", kind: "number", value: "N", help: "Allows a user this many open scans on each member (default: 2500)" },
 ];
 /** A member answers by the time limit of the call. Its answer may take this much longer to arrive. */
 const GRACE_MS = 500;
@@ -84,12 +89,16 @@ function describe(of: LimitsOf): string {
 
 /** Returns for each user and prefix its name, and a text about its limits and their use. */
 export function limitRows(statuses: readonly LimitStatus[]): string[][] {
-  return statuses.map(({ of, limits: { bytesMax, keysMax, watchesMax, operationsPerSecondMax: rate }, used }) => {
+  return statuses.map(({ of, limits, used }) => {
+    const { bytesMax, keysMax, watchesMax, operationsPerSecondMax: rate, leasesMax, sessionsMax, scansMax } = limits;
     const parts = [
       bytesMax !== undefined && `${used.bytes === undefined ? "?" : size(used.bytes)} of ${size(bytesMax)}`,
       keysMax !== undefined && `${used.keys ?? "?"} of ${keysMax} keys`,
       watchesMax !== undefined && `${used.watches} of ${watchesMax} watches`,
       rate !== undefined && `${rate} operations per second (${used.operations} done, ${used.refusedOperations} refused)`,
+      leasesMax !== undefined && `${used.leases ?? "?"} of ${leasesMax} leases`,
+      sessionsMax !== undefined && `${used.sessions ?? "?"} of ${sessionsMax} sessions`,
+      scansMax !== undefined && `${scansMax} scans`,
     ];
     return [describe(of), parts.filter((part) => part !== false).join(", ")];
   });
@@ -108,13 +117,15 @@ const limitSet = accountsCommand(
     summary: "Replaces all limits of a user or a prefix. KIND is user or prefix.",
     words: SUBJECT_WORDS,
     options: LIMIT_OPTIONS,
-    notes: ["What you leave out has no limit. A user counts all keys that it may write."],
+    notes: ["What you leave out has its default, or no limit. A user counts all keys that it may write."],
   },
   async (remote, line, world) => {
     const of = subjectOf(line);
-    const [bytesMax, keysMax, watchesMax, operationsPerSecondMax] = LIMIT_OPTIONS.map(({ name }) => line.number(name));
-    if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError("give --bytes, --keys, --watches or --operations");
-    const limits = { bytesMax, keysMax, watchesMax, operationsPerSecondMax };
+    const choices = "user" in of ? "--watches, --operations, --leases, --sessions or --scans" : "--watches or --operations";
+    if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError(`give --bytes, --keys, ${choices}`);
+    const ofUsers = ["leases", "sessions", "scans"].find((name) => line.has(name));
+    if (ofUsers !== undefined && !("user" in of)) throw usageError(`--${ofUsers} is a limit of a user, not of a prefix`);
+    const limits: UsageLimits = Object.fromEntries(LIMIT_NAMES.map((name, at) => [name, line.number(LIMIT_OPTIONS[at]!.name)]));
     await setLimits(remote, world, of, limits);
     return { json: { of, limits }, text: `the limits of ${describe(of)} are set` };
   },

@@ -56,6 +56,7 @@ const ACCOUNT_NAMES: Readonly<Record<AccountChange["kind"], string>> = {
   revokePermission: "RoleRevokePermission",
   setLimits: "LimitSet",
   logIn: "Authenticate",
+  logOut: "LogOut",
 };
 
 const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {

@@ -12,6 +12,7 @@ import {
 } from "../../core/kv/limits.ts";
 import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { invalidArgument } from "../../errors.ts";
+import { randomId, type Random } from "../../host/random.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
 import type { Auth, AuthStatus, NewUser, Permission, AuthRole, AuthUser, LimitsOf, LimitStatus, UsageLimits } from "../auth.ts";
 import { namingAccount } from "../calls/account-errors.ts";
@@ -20,7 +21,7 @@ import { CALL_OPTIONS, type CommandCall, type SenderContext } from "../calls/cal
 import { checkChoice, checkNumber, checkOptions, describeValue, isKey } from "../checks.ts";
 import type { CallOptions, Target } from "../kv.ts";
 import { hashPassword } from "./passwords.ts";
-import { LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
+import { LIMIT_NAMES, USER_LIMIT_NAMES } from "../../core/kv/accounts/account-limits.ts";
 import { limitStatusesOf, shownKey } from "../calls/limit-errors.ts";
 
 const KNOWN_USER: ReadonlySet<string> = new Set(["name", "password", "roles"]);
@@ -38,19 +39,26 @@ export function changeAccounts(context: SenderContext, change: AccountChange, ca
   return context.calls.featureLevel < ACCOUNTS_LEVEL ? context.atLevel(ACCOUNTS_LEVEL, call, send) : send(call.timeoutMs);
 }
 
+/** Returns the change that enables auth. It carries a fresh secret, because the state machine has no randomness. */
+export function enablingChange(random: Random): AccountChange {
+  return { kind: "enable", secret: randomId(random) + randomId(random) };
+}
+
 /** The interface Auth describes the methods. */
 export class AuthCalls implements Auth {
   readonly #context: SenderContext;
+  readonly #random: Random;
   readonly #hash: (password: string) => Promise<string>;
 
   /** `hash` returns what a change carries for a password. */
-  constructor(context: SenderContext, hash: (password: string) => Promise<string> = hashPassword) {
+  constructor(context: SenderContext, random: Random, hash: (password: string) => Promise<string> = hashPassword) {
     this.#context = context;
+    this.#random = random;
     this.#hash = hash;
   }
 
   enable(options?: CallOptions): Promise<void> {
-    return this.#change(options, () => ({ kind: "enable" }));
+    return this.#change(options, () => enablingChange(this.#random));
   }
 
   disable(options?: CallOptions): Promise<void> {
@@ -183,6 +191,8 @@ export function limitsChange(of: LimitsOf, limits: UsageLimits): AccountChange {
   const values = Object.fromEntries(LIMIT_NAMES.map((name) => [name, limits[name]]));
   if ("user" in of === "prefix" in of) throw invalidArgument("of", "it must have either a user or a prefix");
   if ("user" in of) return { kind: "setLimits", of: { user: checkAccountName(of.user, "user") }, values };
+  const ofUsers = USER_LIMIT_NAMES.find((name) => limits[name] !== undefined);
+  if (ofUsers !== undefined) throw invalidArgument(ofUsers, "only a user can have this limit, not a prefix");
   const { start } = toInterval(of);
   if (start.length > LIMITED_PREFIX_BYTES_MAX)
     throw invalidArgument("prefix", `it has at most ${LIMITED_PREFIX_BYTES_MAX} bytes`);

@@ -10,6 +10,7 @@
  *      answer is there. Streams are judged at each change. A member that hears from no majority
  *      hears of no change, so it refuses all users after STALE_MS_MAX.
  */
+import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { Accounts } from "../../core/kv/accounts/accounts.ts";
 import { parseAsciiJson } from "../../core/kv/accounts/ascii-json.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
@@ -236,10 +237,22 @@ export class Gate {
   }
 
   /** Tells all threads of all members of a simple token. Resolves with the index of the entry. */
-  async announce(caller: Caller, digest: string): Promise<number> {
+  announce(caller: Caller, digest: string): Promise<number> {
+    return this.#change(caller, { kind: "logIn", digest });
+  }
+
+  /** Revokes the caller's token on all members. Resolves with false if it is not a token of this cluster. */
+  async revoke(caller: Caller): Promise<boolean> {
+    const { user, token, revision } = caller;
+    if (token === undefined || revision === undefined) return false;
+    await this.#change(caller, { kind: "logOut", user, token, revision });
+    return true;
+  }
+
+  async #change(caller: Caller, change: AccountChange): Promise<number> {
     const { calls } = this.#context;
     return await new Promise((resolve, reject) => {
-      calls.writes(CATCH_UP_MS, false, this.isAdmin(caller)).changeAccounts({ kind: "logIn", digest });
+      calls.writes(CATCH_UP_MS, false, this.isAdmin(caller)).changeAccounts(change);
       calls.wrote({ take: ({ index }) => resolve(index), reject }, caller);
     });
   }

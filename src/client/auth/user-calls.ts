@@ -4,6 +4,7 @@
  */
 import { accountOf, type Caller } from "../../core/kv/accounts/caller.ts";
 import { NEEDS_ADMIN, type Need } from "../../core/kv/accounts/judge.ts";
+import { quotaOf } from "../../core/kv/accounts/user-quota.ts";
 import { withCaller, type CommandBatch } from "../../core/kv/commands/command.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock } from "../../host/clock.ts";
@@ -166,6 +167,7 @@ export class UserCalls extends CallSender implements WatchRights {
       const user = accountOf(caller);
       return { ...call, limitsOf: user === undefined ? undefined : { user } };
     }
+    if (call.kind === "range" && call.pin) return { ...call, quota: quotaOf(gate.accounts, caller, "scansMax") };
     if (call.kind !== "write") return call;
     const isOfAccounts = call.isOfAccounts === true && gate.isAdmin(caller);
     return { ...call, record: withCaller(call.record, call.commands, caller), isOfAccounts };

@@ -45,10 +45,10 @@ export function limitStatusesOf(limits: readonly LimitInspection[] = []): readon
   const order = ({ of }: LimitInspection): string => ("user" in of ? `0${of.user}` : `1${of.prefix}`);
   return limits
     .toSorted((one, other) => (order(one) < order(other) ? -1 : 1))
-    .map(({ of, values, keys, bytes, use }) => ({
+    .map(({ of, values, keys, bytes, held, use }) => ({
       of: "user" in of ? of : { prefix: shownKey(bytesOfMapKey(of.prefix)) },
       limits: values,
-      used: { bytes, keys, watches: 0, operations: 0, refusedOperations: 0, ...use },
+      used: { bytes, keys, watches: 0, operations: 0, refusedOperations: 0, ...held, ...use },
     }));
 }
 

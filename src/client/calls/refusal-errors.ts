@@ -1,4 +1,5 @@
 /** Makes the error that a caller gets when its command is refused, with the error's text. */
+import { userQuotaError } from "../../node/context/user-quota-error.ts";
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
 import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";
@@ -58,6 +59,10 @@ export function refusalError(refusal: Refusal): EngineError {
       return new EngineError("ALREADY_EXISTS", `there is a lease ${lease} already`, { what: "lease", id: lease ?? "" });
     case "leasesMax":
       return new EngineError("OVERLOADED", `there are ${max} leases already`, { limit: "leasesMax", max, retryAfterMs: 1_000 });
+    case "userLeasesMax":
+      return userQuotaError("leases", max);
+    case "userSessionsMax":
+      return userQuotaError("sessions", max);
     case "keysMax":
       return new EngineError("NO_SPACE", `there are ${max} keys already: delete some first`, { of: "keys", used: max, max });
     case "dataBytesMax":

@@ -133,7 +133,7 @@ export class LocalEngine extends NodeClient implements Engine {
     this.#reads.isWatchUnderWay = () => this.#watches.isRegistering;
     this.#heldLeases = new HeldLeases(context);
     this.#leases = new LocalLeases(context, random, this.#heldLeases);
-    this.auth = new AuthCalls(context);
+    this.auth = new AuthCalls(context, random);
     const thread = Math.floor((opened.firstCall ?? 0) / ATTACHMENT_IDS);
     this.#gate = new Gate(context, settings.meterMemory && new LimitMeters(settings.meterMemory, thread));
     this.#scope = addRecipes(this, {

@@ -49,7 +49,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     watch: (target, options) => watches.watch(target, options, calls),
     lease: async (options) => ending.abandons(await leases.lease(options)),
     leases,
-    auth: new AuthCalls(context),
+    auth: new AuthCalls(context, parent.host.random),
     maintenance: new LocalMaintenance(context, status),
     cluster: new ClusterCalls(context, () => status.members.value, parent.host.random),
     // Every user may see the members.

@@ -160,3 +160,11 @@ export const ACCOUNTS_BYTES_MAX = 16_777_216;
 /** So many users and prefixes can have limits, and such a prefix has at most so many bytes. */
 export const LIMITED_MAX = 1_024;
 export const LIMITED_PREFIX_BYTES_MAX = 256;
+/** The default limits of one user: a quarter of all leases and scans, and a third of the clients' sessions. */
+export const USER_LEASES_MAX = 250_000;
+export const USER_SESSIONS_MAX = 1_024;
+export const USER_SCANS_MAX = 2_500;
+/** How many revoked tokens are remembered for one user. Forgetting one invalidates all tokens that are as old. */
+export const USER_REVOCATIONS_MAX = 32;
+/** The length of a token's id. */
+export const TOKEN_ID_LENGTH = 16;

@@ -72,6 +72,8 @@ export const REFUSALS = [
   "keysLimit",
   "bytesLimit",
   "operationsLimit",
+  "userLeasesMax",
+  "userSessionsMax",
 ] as const;
 
 export type RefusalCode = (typeof REFUSALS)[number];

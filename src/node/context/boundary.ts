@@ -8,6 +8,7 @@ import type { MessagePort } from "node:worker_threads";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
+import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { LeaseIds } from "../../core/kv/reads/lease-reads.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
@@ -102,6 +103,8 @@ export type ToNode =
       readonly pin: boolean;
       /** The call whose pin the range is read at. 0 means that there is none. */
       readonly pinned: CallId;
+      /** Limits the pins of the user who asks. */
+      readonly quota?: UserQuota | undefined;
       readonly timeoutMs: number;
     }
   /** Packed queries for a user's own state machine (user-machine/opaque-commands.ts). */
@@ -362,6 +365,8 @@ export interface LimitInspection extends AccountLimit {
   /** Both are undefined if the limit bounds neither, or while they are counted. */
   readonly keys: number | undefined;
   readonly bytes: number | undefined;
+  /** Each is present only if its limit is set. */
+  readonly held?: { readonly leases?: number; readonly sessions?: number };
   /** The node does not know this. The caller's thread adds it. */
   readonly use?: LimitUse;
 }

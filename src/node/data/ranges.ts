@@ -171,7 +171,7 @@ export class Ranges {
       try {
         this.#expireAt = Math.min(
           this.#expireAt,
-          this.#scans.hold(call.call, () => this.#machine.pin(revision), now),
+          this.#scans.hold(call.call, () => this.#machine.pin(revision), now, call.quota),
         );
       } catch (error) {
         this.#fail(call.call, error as EngineError);

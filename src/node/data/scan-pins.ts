@@ -4,9 +4,11 @@
  * pin after a minute.
  */
 import { SCANS_MAX } from "../../core/kv/table/pins.ts";
+import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
 import { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
+import { userQuotaError } from "../context/user-quota-error.ts";
 
 /**
  * A scan that was not read for this long loses its pin. It ends with COMPACTED if its revision is
@@ -16,6 +18,7 @@ const SCAN_IDLE_MS = 60_000;
 
 interface ScanPin {
   readonly pin: Pin;
+  readonly owner: string | undefined;
   usedAt: number;
 }
 
@@ -23,6 +26,7 @@ interface ScanPin {
 export class ScanPins {
   /** The pins, the oldest first. */
   readonly #pins = new Map<CallId, ScanPin>();
+  readonly #counts = new Map<string, number>();
 
   get count(): number {
     return this.#pins.size;
@@ -40,10 +44,12 @@ export class ScanPins {
 
   /**
    * Pins a revision for a new scan. Returns when the scan loses the pin if nobody reads it. Throws
-   * OVERLOADED if there are SCANS_MAX scans. `pin` returns undefined if the revision cannot be
+   * OVERLOADED if there are SCANS_MAX scans, or if the user's `quota` is used up. `pin` returns undefined if the revision cannot be
    * pinned.
    */
-  hold(scan: CallId, pin: () => Pin | undefined, now: number): number {
+  hold(scan: CallId, pin: () => Pin | undefined, now: number, quota?: UserQuota): number {
+    const count = quota === undefined ? 0 : (this.#counts.get(quota.owner) ?? 0);
+    if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
     if (this.#pins.size >= SCANS_MAX) {
       throw new EngineError("OVERLOADED", `this node already serves ${SCANS_MAX} scans`, {
         limit: "scans",
@@ -52,13 +58,19 @@ export class ScanPins {
       });
     }
     const held = pin();
-    if (held !== undefined) this.#pins.set(scan, { pin: held, usedAt: now });
+    if (held !== undefined) this.#pins.set(scan, { pin: held, owner: quota?.owner, usedAt: now });
+    if (held !== undefined && quota !== undefined) this.#counts.set(quota.owner, count + 1);
     return now + SCAN_IDLE_MS;
   }
 
   release(scan: CallId): void {
-    this.#pins.get(scan)?.pin.release();
+    const held = this.#pins.get(scan);
+    held?.pin.release();
     this.#pins.delete(scan);
+    if (held?.owner === undefined) return;
+    const left = this.#counts.get(held.owner)! - 1;
+    if (left === 0) this.#counts.delete(held.owner);
+    else this.#counts.set(held.owner, left);
   }
 
   releaseAll(): void {

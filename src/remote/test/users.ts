@@ -1,4 +1,5 @@
 /** Starts a server in this process whose auth is on, for the tests of connect(). */
+import { createNodeRandom } from "../../host/node-random.ts";
 import { AuthCalls } from "../../client/auth/auth-calls.ts";
 import { hashPassword } from "../../client/auth/passwords.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
@@ -16,7 +17,7 @@ export async function startServedWithUsers(
   options: ServeOptions = {},
 ): Promise<Awaited<ReturnType<typeof startServed>> & { readonly auth: Auth }> {
   const served = await startServed(context, { ...options, auth: { bcryptCost: 4, ...options.auth } }, { thread: "inline" });
-  const auth = new AuthCalls(internalsOf(served.engine)!.context, (password) => hashPassword(password, 4));
+  const auth = new AuthCalls(internalsOf(served.engine)!.context, createNodeRandom(), (password) => hashPassword(password, 4));
   await auth.addRole({ name: "app", permissions: [{ access: "readwrite", target }] });
   for (const { username: name, password } of [ROOT_LOGIN, APP_LOGIN]) await auth.addUser({ name, password, roles: [name] });
   await auth.enable();

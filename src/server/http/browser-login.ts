@@ -4,6 +4,7 @@
  */
 import { parseJson } from "../../api/codec/json-codec.ts";
 import type { ServedMethod } from "../../api/index.ts";
+import type { Logins } from "../../api/logins/logins.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { cookieOf } from "./credentials.ts";
@@ -21,10 +22,10 @@ export async function logIn(call: HttpCall, context: CallContext, authenticate: 
   respond(call, token, { user: request.name });
 }
 
-/** Makes the browser forget its token. The token itself stays valid until it expires. */
-export function logOut(call: HttpCall): void {
+/** Revokes the token and removes the cookie. If the revocation fails, the cookie stays, so that it can be retried. */
+export async function logOut(call: HttpCall, context: CallContext, logins: Logins): Promise<void> {
   checkOwnPage(call);
-  respond(call, undefined, {});
+  respond(call, undefined, { revoked: await logins.logOut(context) });
 }
 
 /** A foreign page could otherwise log its visitor out, or in as somebody else. */

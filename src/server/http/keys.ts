@@ -130,7 +130,7 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
   };
   // An eventual read is enough, because the node has just answered at this revision.
   const pages = await listed.run(async () => {
-    const found = await backend.range(prefixRange(prefix, { limit, revision }), "eventual");
+    const found = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
     if (found.isWhole) call.respond(200, JSON_TYPE, encode(found.first, true));
     return found;
   });

@@ -41,12 +41,13 @@ const EXPECTED: Readonly<Record<string, string>> = {
   "DELETE /kv/?prefix": "401 401 403 403 200",
   "GET /kv/": "400 400 400 400 400",
   "POST /login": "400 400 400 400 400",
-  "POST /logout": "200 200 200 200 200",
   "GET /metrics": "401 401 403 403 200",
   "GET /health": "200 200 200 200 200",
   "GET /livez": "200 200 200 200 200",
   "GET /readyz/linearizable_read": "200 200 200 200 200",
   "GET /version": "200 200 200 200 200",
+  // Last, because it revokes the tokens.
+  "POST /logout": "200 200 200 200 200",
 };
 
 test("Every route answers every kind of user as its rule says", SOON, async (context) => {
@@ -64,7 +65,9 @@ test("Every route answers every kind of user as its rule says", SOON, async (con
       asked.some(([its, at = ""]) => its === method && path.test(at)),
       `${method} ${String(path)} has no row here`,
     );
-  assert.equal(await statusOf(address, `GET /kv/a/1?token=${tokens[3]}&access_token=${tokens[3]}`), 401);
+  assert.equal(await statusOf(address, "GET /metrics", users.at(-1)), 401);
+  const token = await tokenOf(address, "root");
+  assert.equal(await statusOf(address, `GET /kv/a/1?token=${token}&access_token=${token}`), 401);
   assert.match(await (await fetch(`http://${address}/kv/a/1`)).text(), /auth is on: get a token from/);
 });
 

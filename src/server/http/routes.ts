@@ -52,7 +52,7 @@ const METRICS_RULES: Readonly<Record<MetricsAccess, Rule<HttpCall>>> = {
 };
 
 /** Returns the table. */
-function tableOf({ backend, methods, metrics, metricsAccess }: Omit<RouteParts, "logins">): readonly Route[] {
+function tableOf({ backend, logins, methods, metrics, metricsAccess }: RouteParts): readonly Route[] {
   // This limits the pages in memory, because a page may be six times larger as JSON.
   const listed = new FewAtATime(LISTED_MAX);
   const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
@@ -80,7 +80,7 @@ function tableOf({ backend, methods, metrics, metricsAccess }: Omit<RouteParts, 
       rule: OPEN,
       answer: (it) => logIn(it.call, it.context, authenticate),
     },
-    { operation: "LogOut", path: /^\/logout$/, method: "POST", rule: OPEN, answer: ({ call }) => logOut(call) },
+    { operation: "LogOut", path: /^\/logout$/, method: "POST", rule: OPEN, answer: (it) => logOut(it.call, it.context, logins) },
     {
       operation: "Metrics",
       path: /^\/metrics$/,

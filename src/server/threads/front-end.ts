@@ -82,7 +82,11 @@ export class FrontEnd {
     // Each long answer leaves several copies of itself behind, above all as JSON.
     const collect = createBufferCollector();
     backend.internals.context.calls.onTaken = collect;
-    const logins = new Logins(backend.internals.gate, options.auth, { frontEnds: place.frontEnds, log });
+    const logins = new Logins(backend.internals.gate, options.auth, {
+      frontEnds: place.frontEnds,
+      log,
+      clusterId: () => backend.clusterId,
+    });
     this.#api = createApi(backend, logins, options.requestBytesMax, clientUrls, options.watchProgressNotifyMs);
     this.counts = place.counts ?? createCallCounts(this.#api.methods.length, place.frontEnds);
     const metrics = new Metrics(backend, new CallCounts(this.counts, place));

@@ -175,7 +175,7 @@ export class RightsWorkload {
     await this.#insist({ kind: "addRole", role: "common", grants: [["readwrite", COMMON_KEY, ""]] });
     if (enablesAuth) {
       await this.#insist({ kind: "addUser", user: "root", hash: undefined, roles: ["root"] });
-      await this.#insist({ kind: "enable" });
+      await this.#insist({ kind: "enable", secret: "5".repeat(32) });
     }
     while (!this.#workload.isStopped) {
       // A run that has gone wrong ends early.

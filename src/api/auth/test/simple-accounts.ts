@@ -103,6 +103,7 @@ export class SimpleAccounts {
         break;
       case "setLimits":
       case "logIn":
+      case "logOut":
         break;
     }
   }

@@ -1,14 +1,17 @@
 /** The changes of users and roles. Each is the value of one command, as JSON. */
 import { bytesOfMapKey } from "../../bytes.ts";
+import { isCount } from "../../count.ts";
 import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
-import { isAccountName } from "./caller.ts";
+import { isAccountName, isTokenId } from "./caller.ts";
 import { isBound, isGrant, type Grant } from "./grants.ts";
 import type { LimitSubject } from "../refusals.ts";
 import { readLimitValues, readSubject, type LimitValues } from "./account-limits.ts";
 
 export type AccountChange =
-  | { readonly kind: "enable" | "disable" }
+  /** The first `secret` becomes the key that hides the ids of leases (Accounts.leaseCipher). */
+  | { readonly kind: "enable"; readonly secret?: string | undefined }
+  | { readonly kind: "disable" }
   /** A user without a hash has no password. */
   | { readonly kind: "addUser"; readonly user: string; readonly hash: string | undefined; readonly roles: readonly string[] }
   | { readonly kind: "changePassword"; readonly user: string; readonly hash: string }
@@ -20,6 +23,8 @@ export type AccountChange =
   | { readonly kind: "revokePermission"; readonly role: string; readonly key: string; readonly end: string }
   /** Replaces all limits of a user or a prefix. */
   | { readonly kind: "setLimits"; readonly of: LimitSubject; readonly values: LimitValues }
+  /** Revokes one token. `revision` is the one at which it was issued. */
+  | { readonly kind: "logOut"; readonly user: string; readonly token: string; readonly revision: number }
   /** Tells all members of a simple token of the command's caller. It changes no account. */
   | { readonly kind: "logIn"; readonly digest: string };
 
@@ -30,15 +35,25 @@ export function isPasswordHash(hash: unknown): hash is string {
   return typeof hash === "string" && /^\$2[aby]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z\d]{53}$/.test(hash);
 }
 
+/** Returns whether the value is 128 bits in hex. */
+export function isSecret(secret: unknown): secret is string {
+  return typeof secret === "string" && /^[\da-f]{32}$/.test(secret);
+}
+
 export function packAccountChange(change: AccountChange): Uint8Array {
   return bytesOfMapKey(asciiJson(change));
 }
 
 /** Returns undefined if the bytes are no change. Fields that the change does not have are dropped. */
 export function readAccountChange(bytes: Uint8Array): AccountChange | undefined {
-  const { kind, user, role, hash, roles, grant, grants, key, end, digest, of, values } = parsedFields(parseAsciiJson(bytes));
+  const { kind, user, role, hash, roles, grant, grants, key, end, digest, of, values, secret, token, revision } = parsedFields(
+    parseAsciiJson(bytes),
+  );
   switch (kind) {
     case "enable":
+      return secret === undefined ? { kind } : isSecret(secret) ? { kind, secret } : undefined;
+    case "logOut":
+      return isAccountName(user) && isTokenId(token) && isCount(revision) ? { kind, user, token, revision } : undefined;
     case "disable":
       return { kind };
     case "addUser":

@@ -10,7 +10,15 @@ import { asciiJson, parsedFields } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 import { isBound } from "./grants.ts";
 
-export const LIMIT_NAMES = ["bytesMax", "keysMax", "watchesMax", "operationsPerSecondMax"] as const;
+/** Only users have these limits, and they have defaults (user-quota.ts). */
+export const USER_LIMIT_NAMES = ["leasesMax", "sessionsMax", "scansMax"] as const;
+export const LIMIT_NAMES: readonly ["bytesMax", "keysMax", "watchesMax", "operationsPerSecondMax", ...typeof USER_LIMIT_NAMES] = [
+  "bytesMax",
+  "keysMax",
+  "watchesMax",
+  "operationsPerSecondMax",
+  ...USER_LIMIT_NAMES,
+];
 
 /** Holds the value of each limit. A name that is left out has no limit. */
 export type LimitValues = { readonly [Name in (typeof LIMIT_NAMES)[number]]?: number | undefined };

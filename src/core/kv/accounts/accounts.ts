@@ -4,14 +4,15 @@
  * judge.ts decides what a caller may do.
  */
 import { isCount } from "../../count.ts";
-import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
+import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_REVOCATIONS_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
-import { isPasswordHash, type AccountChange } from "./account-change.ts";
+import { isPasswordHash, isSecret, type AccountChange } from "./account-change.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
-import { isAccountName } from "./caller.ts";
+import { isAccountName, isTokenId } from "./caller.ts";
 import { AccountLimits } from "./account-limits.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
 import { KeyCover } from "./key-cover.ts";
+import { Speck } from "./speck.ts";
 
 /** The name of the first administrator, and of the role that makes one. The role need not exist. */
 export const ROOT = "root";
@@ -21,13 +22,17 @@ export interface UserAccount {
   readonly name: string;
   /** A hash of bcrypt. It is undefined for a user without a password. */
   readonly passwordHash: string | undefined;
-  /** The revision of the accounts that has brought this user, or its present password. */
+  /** Tokens of an earlier revision of the accounts are invalid. Adding the user and changing its password set it. */
   readonly since: number;
+  /** The ids of revoked tokens, each with the revision at which it was issued. The oldest revocation is first. */
+  readonly revoked: ReadonlyMap<string, number>;
   /** The names are sorted. */
   readonly roles: readonly string[];
   /** The user as it stands in a snapshot. */
   readonly text: string;
 }
+
+const NONE_REVOKED: ReadonlyMap<string, number> = new Map();
 
 /** A role. A change makes a new object. */
 export class RoleAccount {
@@ -57,6 +62,9 @@ export class Accounts {
   revision = 1;
   /** The revision at which auth was last disabled. Earlier tokens are bad. */
   tokensFrom = 1;
+  /** Encrypts the ids of the leases that puts create, so that users cannot predict them. Enabling auth sets it. */
+  leaseCipher: Speck | undefined = undefined;
+  #secret: string | undefined = undefined;
   /** Only apply() and restore() may change them. */
   readonly limits: AccountLimits = new AccountLimits();
   readonly #users = new Map<string, UserAccount>();
@@ -88,19 +96,32 @@ export class Accounts {
   /** Applies a change. Returns why it is refused, and then nothing has changed. */
   apply(change: AccountChange): RefusalCode | undefined {
     if (change.kind === "logIn") return this.isEnabled ? undefined : "authDisabled";
-    if (change.kind === "enable") return this.#enable();
+    if (change.kind === "enable") return this.#enable(change.secret);
     if (change.kind === "disable" && !this.isEnabled) return undefined;
     const refusal = this.#change(change);
     if (refusal === undefined) this.revision++;
     return refusal;
   }
 
-  #enable(): RefusalCode | undefined {
+  #enable(secret: string | undefined): RefusalCode | undefined {
     const root = this.#users.get(ROOT);
     if (root === undefined) return "rootMissing";
     if (!root.roles.includes(ROOT)) return "rootRoleMissing";
     this.isEnabled = true;
+    this.#keepSecret(secret);
     return undefined;
+  }
+
+  #keepSecret(secret: string | undefined): void {
+    if (secret === undefined || this.#secret !== undefined) return;
+    this.#secret = secret;
+    this.leaseCipher = new Speck(secret);
+  }
+
+  /** Invalidates all tokens, including those that were issued up to `revisions` changes later in another history. */
+  invalidateTokens(revisions: number): void {
+    this.revision += revisions;
+    this.tokensFrom = this.revision;
   }
 
   #change(change: AccountChange): RefusalCode | undefined {
@@ -122,12 +143,14 @@ export class Accounts {
     if (change.kind === "addUser") {
       if (user !== undefined) return "userExists";
       if (!change.roles.every((role) => this.#isGrantable(role))) return "roleNotFound";
-      return this.#setUser({ name: change.user, passwordHash: change.hash, since, roles: change.roles });
+      return this.#setUser({ name: change.user, passwordHash: change.hash, since, revoked: NONE_REVOKED, roles: change.roles });
     }
     if (user === undefined) return "userNotFound";
     switch (change.kind) {
       case "changePassword":
-        return this.#setUser({ ...user, passwordHash: change.hash, since });
+        return this.#setUser({ ...user, passwordHash: change.hash, since, revoked: NONE_REVOKED });
+      case "logOut":
+        return this.#logOut(user, change.token, change.revision);
       case "grantRole":
         return this.#isGrantable(change.role) ? this.#setUser({ ...user, roles: [...user.roles, change.role] }) : "roleNotFound";
       case "revokeRole":
@@ -137,6 +160,24 @@ export class Accounts {
         this.limits.remove({ user: user.name });
         return undefined;
     }
+  }
+
+  /**
+   * The list of revocations needs no clock: when one is dropped, `since` rises above its token. Each logout
+   * has its own revision, so later tokens stay valid.
+   */
+  #logOut(user: UserAccount, token: string, issuedAt: number): RefusalCode | undefined {
+    const revoked = new Map(user.revoked).set(token, Math.min(issuedAt, this.revision));
+    // Revocations must leave space for users and roles.
+    const keptMax =
+      this.#bytes > ACCOUNTS_BYTES_MAX / 2 ? Math.min(user.revoked.size, USER_REVOCATIONS_MAX) : USER_REVOCATIONS_MAX;
+    let { since } = user;
+    for (const [oldest, revision] of revoked) {
+      if (revoked.size <= keptMax) break;
+      revoked.delete(oldest);
+      since = Math.max(since, revision + 1);
+    }
+    return this.#setUser({ ...user, since, revoked });
   }
 
   #changeRole(change: AccountChange & { readonly role: string }): RefusalCode | undefined {
@@ -166,11 +207,17 @@ export class Accounts {
     return this.#setUser({ ...user, roles: user.roles.filter((other) => other !== role) });
   }
 
-  #setUser({ name, passwordHash, since, roles: given }: Omit<UserAccount, "text">): RefusalCode | undefined {
+  #setUser({ name, passwordHash, since, revoked, roles: given }: Omit<UserAccount, "text">): RefusalCode | undefined {
     const roles = [...new Set(given)].toSorted();
     if (roles.length > USER_ROLES_MAX) return "accountsFull";
-    const text = asciiJson({ user: name, hash: passwordHash, since, roles });
-    return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, roles, text });
+    const text = asciiJson({
+      user: name,
+      hash: passwordHash,
+      since,
+      roles,
+      revoked: revoked.size === 0 ? undefined : [...revoked],
+    });
+    return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, revoked, roles, text });
   }
 
   /** Sets the grants of a role. If several are for the same keys, the last one counts. */
@@ -199,7 +246,9 @@ export class Accounts {
   /** Returns everything as texts of JSON. Accounts that were never changed have none. */
   copy(): string[] {
     if (this.revision === 1) return [];
-    const texts = [asciiJson({ revision: this.revision, isEnabled: this.isEnabled, tokensFrom: this.tokensFrom })];
+    const texts = [
+      asciiJson({ revision: this.revision, isEnabled: this.isEnabled, tokensFrom: this.tokensFrom, secret: this.#secret }),
+    ];
     for (const { text } of this.#roles.values()) texts.push(text);
     for (const { text } of this.#users.values()) texts.push(text);
     texts.push(...this.limits.copy());
@@ -208,19 +257,45 @@ export class Accounts {
 
   /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
   restore(parsed: unknown): boolean {
-    const { user, hash, since, roles, role, grants, revision, isEnabled, tokensFrom, of } = parsedFields(parsed);
+    const {
+      user,
+      hash,
+      since,
+      roles,
+      role,
+      grants,
+      revision,
+      isEnabled,
+      tokensFrom,
+      of,
+      secret,
+      revoked = [],
+    } = parsedFields(parsed);
     if (of !== undefined) return this.limits.restore(parsed);
     if (isAccountName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
     if (isAccountName(user)) {
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;
-      return isListOf(roles, USER_ROLES_MAX, isAccountName) && !this.#setUser({ name: user, passwordHash: hash, since, roles });
+      if (!isListOf(roles, USER_ROLES_MAX, isAccountName) || !isListOf(revoked, USER_REVOCATIONS_MAX, isRevocation)) return false;
+      return !this.#setUser({
+        name: user,
+        passwordHash: hash,
+        since,
+        revoked: revoked.length === 0 ? NONE_REVOKED : new Map(revoked),
+        roles,
+      });
     }
     // Accounts at revision 1 have no texts, so they would be missing in the next snapshot.
     if (!isCount(revision) || revision < 2 || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1)
       return false;
+    if (secret !== undefined && !isSecret(secret)) return false;
+    this.#keepSecret(secret);
     Object.assign(this, { revision, isEnabled, tokensFrom });
     return true;
   }
+}
+
+function isRevocation(item: unknown): item is readonly [token: string, revision: number] {
+  return Array.isArray(item) && item.length === 2 && isTokenId(item[0]) && isCount(item[1]);
 }
 
 /** Tells whether the change would leave the cluster without its first administrator. */

@@ -7,7 +7,7 @@
  */
 import { ByteWriter, bytesOfMapKey, mapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
-import { NAME_LENGTH_MAX, USER_ROLES_MAX } from "../limits.ts";
+import { NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
 /** Describes a caller: its user, and what else counts when it is judged. */
@@ -16,6 +16,8 @@ export interface CallerFacts {
   readonly user: string;
   /** For a token: the revision of the accounts at the login. A later password makes the token bad. */
   readonly revision?: number | undefined;
+  /** For a token of this cluster: its id, by which it can be revoked. */
+  readonly token?: string | undefined;
   /** The roles that an outside issuer has given. Then `user` is only a name, and no account. */
   readonly roles?: readonly string[] | undefined;
   /** The role root does not count for this caller. */
@@ -41,10 +43,11 @@ const KNOWN_CALLERS_MAX = 4_096;
  * Makes a caller. Members refuse its writes if a name is longer than NAME_LENGTH_MAX, or if it has
  * more than USER_ROLES_MAX roles.
  */
-export function createCaller({ user, revision, roles, withoutRoot = false, isAlwaysJudged = false }: CallerFacts): Caller {
+export function createCaller({ user, revision, token, roles, withoutRoot = false, isAlwaysJudged = false }: CallerFacts): Caller {
   const flags = (withoutRoot ? WITHOUT_ROOT : 0) | (isAlwaysJudged ? ALWAYS_JUDGED : 0);
-  const text = asciiJson([user, flags, revision ?? -1, ...(roles === undefined ? [] : [roles])]);
-  return { user, revision, roles, withoutRoot, isAlwaysJudged, text };
+  const last = roles ?? token;
+  const text = asciiJson([user, flags, revision ?? -1, ...(last === undefined ? [] : [last])]);
+  return { user, revision, token, roles, withoutRoot, isAlwaysJudged, text };
 }
 
 /** A client of the server that has not logged in. */
@@ -56,6 +59,10 @@ const UNREADABLE: Caller = createCaller({ user: "", revision: 0, isAlwaysJudged:
 
 export function isAccountName(name: unknown): name is string {
   return typeof name === "string" && name.length > 0 && name.length <= NAME_LENGTH_MAX;
+}
+
+export function isTokenId(id: unknown): id is string {
+  return typeof id === "string" && id.length === TOKEN_ID_LENGTH;
 }
 
 /** Returns the name of the caller's account. The application and the users of outside issuers have none. */
@@ -81,12 +88,15 @@ export function isSessionOwner(owner: unknown): owner is string {
 
 function parseCaller(text: string): Caller {
   const parsed = parseAsciiJson(text);
-  const [user, flags, revision, roles] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
+  const [user, flags, revision, last] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
   if (!(user === "" || isAccountName(user)) || !isCount(flags) || !(revision === -1 || isCount(revision))) return UNREADABLE;
+  const token = isTokenId(last) ? last : undefined;
+  const roles = token === undefined ? last : undefined;
   if (roles !== undefined && !isListOf(roles, USER_ROLES_MAX, isAccountName)) return UNREADABLE;
   return createCaller({
     user,
     revision: revision === -1 ? undefined : revision,
+    token,
     roles,
     withoutRoot: (flags & WITHOUT_ROOT) !== 0,
     isAlwaysJudged: (flags & ALWAYS_JUDGED) !== 0,

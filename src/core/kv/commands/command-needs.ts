@@ -49,8 +49,11 @@ export function needsOfCommand(reader: command.CommandReader): readonly Need[] {
       return NEEDS_USER;
     case command.OP_NO_SPACE:
       return NEEDS_NOTHING;
-    case command.OP_ACCOUNTS:
-      return readAccountChange(reader.value())?.kind === "logIn" ? NEEDS_USER : NEEDS_ADMIN;
+    case command.OP_ACCOUNTS: {
+      const change = readAccountChange(reader.value());
+      if (change?.kind === "logOut") return [{ kind: "self", name: change.user }];
+      return change?.kind === "logIn" ? NEEDS_USER : NEEDS_ADMIN;
+    }
     default:
       return NEEDS_ADMIN;
   }

@@ -7,9 +7,12 @@ import { FEATURE_LEVEL } from "../../levels.ts";
 import type { AccountChange } from "../accounts/account-change.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../accounts/caller.ts";
 import { packTxn } from "../commands/txn-codec.ts";
-import { CLIENT_SESSION_PLACE } from "../limits.ts";
+import { CLIENT_SESSION_PLACE, USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../limits.ts";
 import { ResultReader } from "../results/result.ts";
 import { leaseOfCommand, wordsOfCommand } from "../table/lease-id.ts";
+import { SnapshotRestoring } from "../snapshots/restoring.ts";
+import { readSnapshot, stateHash } from "../snapshots/writing.ts";
+import { createTable } from "../table/packed-table.ts";
 import { apply, batchOf, newMachine, type Build } from "../test/applying.ts";
 import type { KvMachine } from "./machine.ts";
 
@@ -120,4 +123,101 @@ test("a user who grants the ids of later leases makes no put fail", () => {
   assert.deepEqual([machine.table.keys, machine.leases], [3, ids.length + 3]);
   apply(machine, () => {}, 50);
   assert.deepEqual([machine.table.keys, machine.leases], [0, ids.length]);
+});
+
+function restoredCopy(machine: KvMachine): KvMachine {
+  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
+  const reading = readSnapshot(machine);
+  for (let piece = reading.read(65_536); piece !== undefined; piece = reading.read(65_536))
+    assert.equal(restoring.write(piece), undefined);
+  return restoring.finish({ index: machine.appliedIndex, term: 1 }) as KvMachine;
+}
+
+const SECRET = "0123456789abcdef".repeat(2);
+const putWithTtl =
+  (key: string): Build =>
+  (batch) =>
+    batch.put(bytes(key), bytes(""), { ttlMs: 50 });
+
+test("the lease ids of keys depend on a secret, which a snapshot preserves", () => {
+  const idsOf = (machine: KvMachine): string[] => {
+    apply(machine, (batch) => ["x", "y"].forEach((key) => putWithTtl(key)(batch)));
+    return ["x", "y"].map((key) => machine.table.lease(machine.table.find(bytes(key)))!);
+  };
+  const [one, other] = [SECRET, "f".repeat(32)].map((secret) => {
+    const machine = machineWithUsers();
+    change(machine, { kind: "enable", secret });
+    return machine;
+  }) as [KvMachine, KvMachine];
+  const copy = restoredCopy(one);
+  const ids = idsOf(one);
+  assert.deepEqual(idsOf(copy), ids);
+  const all = [...ids, ...idsOf(other), leaseOfCommand(one.appliedIndex, 0)];
+  assert.equal(new Set(all.map((id) => id.slice(0, 8))).size, 5);
+  assert.ok(ids.every((id) => id < "8"));
+});
+
+test("a user's limit of leases covers grants, puts and transactions, and survives a snapshot", () => {
+  const first = machineWithUsers();
+  change(first, { kind: "enable", secret: SECRET }, { kind: "setLimits", of: { user: "ann" }, values: { leasesMax: 2 } });
+  const grant: Build = (batch) => batch.grantLease(LEASE, 60_000);
+  const put = {
+    kind: "put",
+    value: bytes(""),
+    ttlMs: 50,
+    lease: undefined,
+    prevKv: false,
+    ignoreValue: false,
+    ignoreLease: false,
+  } as const;
+  const txn: Build = (batch) =>
+    batch.txn(packTxn({ compare: [], success: ["a/y", "a/z"].map((key) => ({ ...put, key: bytes(key) })), failure: [] }));
+  assert.equal(run(first, ANN, [putWithTtl("a/1")]).refusal, undefined);
+  apply(first, putWithTtl("of the application"));
+  assert.equal(run(first, ANN, [txn]).refusal, "userLeasesMax");
+  assert.equal(run(first, ANN, [putWithTtl("a/2")]).refusal, undefined);
+  const copy = restoredCopy(first);
+  assert.equal(stateHash(copy), stateHash(first));
+  for (const machine of [first, copy]) {
+    for (const build of [grant, putWithTtl("a/3")]) assert.equal(run(machine, ANN, [build]).refusal, "userLeasesMax");
+    assert.equal(run(machine, createCaller({ user: "root" }), [grant]).refusal, undefined);
+    apply(machine, () => {}, 50);
+    assert.equal(run(machine, ANN, [txn]).refusal, undefined);
+  }
+});
+
+test("one user cannot take all sessions", () => {
+  const machine = machineWithUsers();
+  change(machine, { kind: "enable" });
+  const open: Build = (batch) => batch.openSession({ window: 8, lifeMs: 60_000 });
+  run(
+    machine,
+    ANN,
+    Array.from({ length: USER_SESSIONS_MAX - 1 }, () => open),
+  );
+  assert.deepEqual([run(machine, ANN, [open]).refusal, run(machine, ANN, [open]).refusal], [undefined, "userSessionsMax"]);
+  assert.equal(run(machine, createCaller({ user: "oidc:eve", roles: [] }), [open]).refusal, undefined);
+});
+
+test("a revoked token stays invalid after its revocation is dropped, and later tokens stay valid", () => {
+  const machine = machineWithUsers();
+  change(machine, { kind: "enable" });
+  const logIn = (id: number): Caller =>
+    createCaller({ user: "ann", revision: machine.accounts.revision, token: String(id).padStart(16) });
+  const logOut = (caller: Caller, user = "ann"): string | undefined =>
+    run(machine, caller, [
+      (batch) => batch.changeAccounts({ kind: "logOut", user, token: caller.token!, revision: caller.revision! }),
+    ]).refusal;
+  const first = logIn(0);
+  assert.deepEqual([logOut(first, "root"), logOut(first)], ["adminDenied", undefined]);
+  const kept = logIn(-1);
+  for (let id = 1; id <= USER_REVOCATIONS_MAX; id++) {
+    assert.equal(logOut(logIn(id)), undefined);
+    const copy = restoredCopy(machine);
+    assert.deepEqual(
+      [first, kept].map((caller) => run(copy, caller, [putWithTtl("a/1")]).refusal),
+      ["badToken", undefined],
+    );
+  }
+  assert.equal(machine.accounts.user("ann")!.revoked.size, USER_REVOCATIONS_MAX);
 });

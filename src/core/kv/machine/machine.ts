@@ -52,7 +52,7 @@ import { HashReading } from "../reads/hash.ts";
 import { counterBytes, counterSum } from "./counter.ts";
 import { LeaseChanges } from "./lease-changes.ts";
 import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
-import { leaseOfCommand, wordsOfCommand } from "../table/lease-id.ts";
+import { wordsOfCommand } from "../table/lease-id.ts";
 import { LeaseReading } from "../reads/lease-reads.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import { Pins, type Pin } from "../table/pins.ts";
@@ -74,6 +74,7 @@ import { readAccountChange, type AccountChange } from "../accounts/account-chang
 import type { Accounts } from "../accounts/accounts.ts";
 import { accountOf, CallerReader, NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
 import { refusalOfDenial } from "../accounts/judge.ts";
+import { quotaOf } from "../accounts/user-quota.ts";
 import { CommandJudging } from "./command-judging.ts";
 import type { AccountLimit } from "../accounts/account-limits.ts";
 import type { Amount } from "../state/limit-tallies.ts";
@@ -303,6 +304,15 @@ export class KvMachine {
   /** Returns what a limit of keys or bytes counts (state/limit-tallies.ts). */
   amountOf(limit: AccountLimit): Readonly<Amount> | undefined {
     return this.data.tallies.amountOf(limit);
+  }
+
+  /** Returns a user's leases and sessions, as far as the limit sets a maximum for them. */
+  heldUnder({ of, values }: AccountLimit): { readonly leases?: number; readonly sessions?: number } {
+    const owner = "user" in of ? sessionOwnerOf(of) : NO_OWNER;
+    return {
+      ...(values.leasesMax === undefined ? {} : { leases: this.data.leases.countOf(owner) }),
+      ...(values.sessionsMax === undefined ? {} : { sessions: this.data.sessions.countOf(owner) }),
+    };
   }
 
   /** Returns the user who has written a revision, or "" (accounts/authors.ts). */
@@ -685,7 +695,7 @@ export class KvMachine {
     if (change === undefined) return this.#refuse("malformed", undefined);
     const refusal = this.data.accounts.apply(change);
     if (refusal !== undefined) return this.#refuse(refusal, undefined);
-    if (change.kind !== "logIn") this.data.tallies.follow();
+    if (change.kind !== "logIn" && change.kind !== "logOut") this.data.tallies.follow();
     if (change.kind === "deleteUser") this.#disownSessions(change.user);
     this.onAccountsChanged?.(change, this.#caller);
     if (this.#wantResults) this.#resultWriter.accountsChanged(this.#currentRevision, entry.index);
@@ -775,7 +785,7 @@ export class KvMachine {
       return false;
     }
     if ((commands.flags & FLAG_TTL) === 0) return undefined;
-    const lease = leaseOfCommand(entry.index, command, this.data.freeNthLease(entry.index, command, 0));
+    const lease = this.data.leaseIdOf(entry.index, command, this.data.freeNthLease(entry.index, command, 0));
     return this.#addLease(lease, commands.ttlMs, LEASE_OF_PUT) && lease;
   }
 
@@ -798,6 +808,7 @@ export class KvMachine {
       clockMs,
       index: entry.index,
       command,
+      caller: this.#caller,
       keptBytesMax: KEPT_BYTES_MAX - this.#keptBytes,
       answers: this.#wantResults ? resultWriter.beginTxn() : undefined,
       answersEnd: resultWriter.bytesMax,
@@ -873,6 +884,9 @@ export class KvMachine {
    */
   #openSession(entry: MachineEntry, command: number, bounds: { readonly window: number; readonly lifeMs: number }): void {
     if (!areSessionBounds(bounds)) return this.#refuse("malformed", undefined);
+    const quota = quotaOf(this.data.accounts, this.#caller, "sessionsMax");
+    if (quota !== undefined && this.data.sessions.countOf(quota.owner) >= quota.max)
+      return this.#refuse("userSessionsMax", undefined, quota.max);
     const { high, low } = wordsOfCommand(entry.index, command);
     const share = command === CLIENT_SESSION_PLACE && entry.featureLevel >= CLIENTS_LEVEL ? CLIENT_SESSIONS_SHARE : 1;
     const full = this.data.sessions.open({ high, low, ...bounds }, this.#clock, share);
@@ -897,11 +911,13 @@ export class KvMachine {
    * the lease of a put: a client may have chosen that id before.
    */
   #addLease(id: string, ttlMs: number, kind: number): boolean {
-    const { leases } = this.data;
+    const { leases, accounts } = this.data;
+    const quota = quotaOf(accounts, this.#caller, "leasesMax");
     if (leases.has(id)) this.#refuse("leaseExists", id);
     else if (leases.count >= LEASES_MAX) this.#refuse("leasesMax", undefined);
+    else if (this.data.exceedsLeaseQuota(quota, 1)) this.#refuse("userLeasesMax", undefined, quota!.max);
     else {
-      leases.add({ id, ttlMs, dueMs: dueAfter(this.#clock, ttlMs), kind });
+      leases.add({ id, ttlMs, dueMs: dueAfter(this.#clock, ttlMs), kind, owner: quota?.owner });
       return true;
     }
     return false;
@@ -927,9 +943,9 @@ export class KvMachine {
     return ref !== 0 && equalBytes(this.table.value(ref), this.#commands.expected());
   }
 
-  #refuse(code: RefusalCode, lease: string | undefined): void {
+  #refuse(code: RefusalCode, lease: string | undefined, max?: number): void {
     if (this.#wantResults || this.#sessions.isUnderWay)
-      this.#resultWriter.refuse(this.#commands.op, this.#currentRevision, code, lease);
+      this.#resultWriter.refuse(this.#commands.op, this.#currentRevision, code, lease, max);
   }
 
   /** Answers a command that the leader had no room for. OP_NO_SPACE has taken its place. */

@@ -14,7 +14,8 @@ import { LEASES_MAX, TXN_KEYS_MAX } from "../limits.ts";
 import type { LimitExcess, RefusalCode } from "../refusals.ts";
 import { dueAfter, LEASE_OF_PUT } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import { leaseOfCommand } from "../table/lease-id.ts";
+import type { Caller } from "../accounts/caller.ts";
+import { quotaOf, type UserQuota } from "../accounts/user-quota.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import type { Pins } from "../table/pins.ts";
 import { RangeReading } from "../reads/range.ts";
@@ -52,6 +53,8 @@ export interface TxnGround {
    */
   readonly index: number;
   readonly command: number;
+  /** Those leases count for this caller. */
+  readonly caller?: Caller | undefined;
   /** The bound on the values that the puts keep, together. */
   readonly keptBytesMax: number;
   /**
@@ -71,8 +74,8 @@ export interface TxnGround {
 export interface TxnRefusal {
   readonly code: RefusalCode;
   /**
-   * For "compacted" the first readable revision, for "future" the present one. It is undefined for
-   * all other codes, which have a fixed limit.
+   * For "compacted" the first readable revision, for "future" the present one, for "userLeasesMax"
+   * the user's limit. It is undefined for all other codes, which have a fixed limit.
    */
   readonly max: number | undefined;
   readonly lease: string | undefined;
@@ -98,6 +101,7 @@ interface LeaseTerms {
   readonly id: string;
   readonly ttlMs: number;
   readonly dueMs: number;
+  readonly owner: string | undefined;
 }
 
 type TxnPhase = "plan" | "check" | "room" | "limits" | "run" | "done";
@@ -348,12 +352,23 @@ export class TxnRun {
     if (op.lease !== undefined) {
       if (!data.leases.isLive(op.lease, clockMs)) return this.#refuse("leaseNotFound", op.lease);
       this.#leases ??= [];
-      this.#leases.push({ id: op.lease, ttlMs: data.leases.ttlOf(op.lease)!, dueMs: data.leases.dueOf(op.lease)! });
+      this.#leases.push({
+        id: op.lease,
+        ttlMs: data.leases.ttlOf(op.lease)!,
+        dueMs: data.leases.dueOf(op.lease)!,
+        owner: data.leases.ownerOf(op.lease),
+      });
     } else if (op.ttlMs !== undefined) {
       const leaseId = this.#nextLeaseId();
       if (data.leases.has(leaseId)) return this.#refuse("leaseExists", leaseId);
       if (data.leases.count + this.#ownLeases > LEASES_MAX) return this.#refuse("leasesMax");
+      const quota = this.#leaseQuota;
+      if (data.exceedsLeaseQuota(quota, this.#ownLeases)) return this.#refuse("userLeasesMax", undefined, quota!.max);
     }
+  }
+
+  get #leaseQuota(): UserQuota | undefined {
+    return quotaOf(this.#ground.data.accounts, this.#ground.caller, "leasesMax");
   }
 
   /**
@@ -405,7 +420,13 @@ export class TxnRun {
     if (op.lease !== undefined) this.#keepLease(op.lease);
     if (op.ttlMs !== undefined) {
       lease = this.#nextLeaseId();
-      leases.add({ id: lease, ttlMs: op.ttlMs, dueMs: dueAfter(clockMs, op.ttlMs), kind: LEASE_OF_PUT });
+      leases.add({
+        id: lease,
+        ttlMs: op.ttlMs,
+        dueMs: dueAfter(clockMs, op.ttlMs),
+        kind: LEASE_OF_PUT,
+        owner: this.#leaseQuota?.owner,
+      });
     }
     if (op.ignoreValue) {
       this.keptBytes += value.length;
@@ -420,7 +441,7 @@ export class TxnRun {
     const { data, index, command } = this.#ground;
     this.#ownLeases++;
     this.#nthLease = data.freeNthLease(index, command, this.#nthLease);
-    return leaseOfCommand(index, command, this.#nthLease++);
+    return data.leaseIdOf(index, command, this.#nthLease++);
   }
 
   /**

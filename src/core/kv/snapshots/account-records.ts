@@ -30,3 +30,14 @@ export function restoreAccountRecord({ accounts, authors, sessions }: Revisioned
   if (owner === undefined) return page === undefined ? accounts.restore(parsed) : authors.restore(parsed);
   return isSessionOwner(owner) && isCount(high) && isCount(low) && sessions.setOwner(high, low, owner);
 }
+
+/** Returns the record that names the owner of the leases that follow it. */
+export function leaseOwnerText(owner: string | undefined): string {
+  return asciiJson({ leasesOf: owner ?? "" });
+}
+
+/** Reads such a record. Returns false if the JSON is anything else. */
+export function readLeaseOwner(json: Uint8Array): string | undefined | false {
+  const { leasesOf } = parsedFields(parseAsciiJson(json));
+  return leasesOf === "" ? undefined : isSessionOwner(leasesOf) && leasesOf;
+}

@@ -4,13 +4,29 @@
  * Every lease gets its whole time again, because nobody knows how long ago the backup was made.
  * The state has no sessions, because their clients numbered their writes for another log.
  *
+ * No token of the old cluster is valid, because the backup may lack a later logout or password change.
+ *
  * With `bumpRevision`, the data get a revision that is higher by this number, and the history
  * before it is removed. This helps a client that saw more of the old cluster than the backup
  * holds. It finds the revisions that it has seen compacted, and does not find other events under
  * the same numbers.
  */
+import { Accounts } from "../accounts/accounts.ts";
+import { parseAsciiJson } from "../accounts/ascii-json.ts";
 import { dueAfter } from "../state/lease-table.ts";
 import type { SnapshotBasis } from "../state/snapshot-basis.ts";
+
+/** Exceeds the number of changes that the accounts can have had since the backup. */
+const ACCOUNTS_REVISION_STEP = 1_000_000_000;
+
+/** The first text of the accounts has their revision (Accounts.copy). */
+function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
+  if (head === undefined) return [];
+  const accounts = new Accounts();
+  accounts.restore(parseAsciiJson(head));
+  accounts.invalidateTokens(ACCOUNTS_REVISION_STEP);
+  return [...accounts.copy(), ...rest];
+}
 
 /**
  * Makes the founding state. The result depends only on the arguments, so members that begin with
@@ -19,7 +35,12 @@ import type { SnapshotBasis } from "../state/snapshot-basis.ts";
 export function foundingState(basis: Omit<SnapshotBasis, "sessions">, bumpRevision: number): SnapshotBasis {
   const { leases, clockMs } = basis;
   const dueMs = leases.ttlMs.map((ttlMs) => dueAfter(clockMs, ttlMs));
-  const state = { ...basis, leases: { ...leases, dueMs }, sessions: { sessions: [], answers: [] } };
+  const state = {
+    ...basis,
+    leases: { ...leases, dueMs },
+    sessions: { sessions: [], answers: [] },
+    accounts: withoutTokens(basis.accounts),
+  };
   if (bumpRevision === 0) return state;
   const revision = basis.revision + bumpRevision;
   return { ...state, revision, compactRevision: revision };

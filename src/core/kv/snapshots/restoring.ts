@@ -36,7 +36,7 @@ import {
 } from "./format.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { Table } from "../table/table.ts";
-import { restoreAccountRecord } from "./account-records.ts";
+import { readLeaseOwner, restoreAccountRecord } from "./account-records.ts";
 
 export { SnapshotReading } from "./writing.ts";
 
@@ -83,6 +83,7 @@ export class SnapshotRestoring {
   #crc = 0;
   #ended = false;
   /** It is true while the tallies of limits have not seen the restored accounts. */
+  #leaseOwner: string | undefined = undefined;
   #hasNewAccounts = false;
   #revision = 0;
   #compactRevision = 0;
@@ -260,8 +261,14 @@ export class SnapshotRestoring {
         return restoreAnswer(this.#data!.sessions, this.#bytes, this.#view, at) ? undefined : "session";
       case TAG_ACCOUNT: {
         if (this.#bases > 0 || this.#events > 0) return "order";
-        this.#hasNewAccounts = true;
         const json = this.#bytes.subarray(at + ACCOUNT_HEADER_BYTES, at + this.#recordBytes(at));
+        if (this.#leasesLeft > 0) {
+          const owner = readLeaseOwner(json);
+          if (owner === false) return "lease";
+          this.#leaseOwner = owner;
+          return undefined;
+        }
+        this.#hasNewAccounts = true;
         return restoreAccountRecord(this.#data!, json) ? undefined : "account";
       }
       case TAG_BASE:
@@ -294,7 +301,7 @@ export class SnapshotRestoring {
     if (this.#leasesLeft-- === 0 || this.#bases > 0 || this.#events > 0) return "order";
     if (id === undefined || leases.has(id) || !isTime(ttlMs) || !isTime(dueMs)) return "lease";
     if (kind !== LEASE_GRANTED && kind !== LEASE_OF_PUT) return "lease";
-    leases.add({ id, ttlMs, dueMs, kind });
+    leases.add({ id, ttlMs, dueMs, kind, owner: this.#leaseOwner });
     return undefined;
   }
 

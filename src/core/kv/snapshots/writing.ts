@@ -7,7 +7,7 @@
 import type { KvMachine } from "../machine/machine.ts";
 import { foundingState } from "./founding-state.ts";
 import type { SnapshotBasis } from "../state/snapshot-basis.ts";
-import { ByteWriter } from "../../bytes.ts";
+import { bytesOfMapKey, ByteWriter } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
 import { writeKv } from "../table/packed-kv.ts";
 import { writeAnswer, writeSession } from "./session-records.ts";
@@ -23,7 +23,7 @@ import {
   TAG_PUT,
 } from "./format.ts";
 import type { TableCursor } from "../table/table.ts";
-import { accountTexts, writeAccountRecord } from "./account-records.ts";
+import { accountTexts, leaseOwnerText, writeAccountRecord } from "./account-records.ts";
 
 /**
  * The largest number of records that one slice looks at. So a slice may be shorter than asked for,
@@ -176,6 +176,8 @@ export class SnapshotReading {
       return;
     }
     const at = this.#lease++;
+    const owner = leases.owners[at];
+    if (owner !== leases.owners[at - 1]) writeAccountRecord(writer, leaseOwnerText(owner));
     const start = writer.length;
     writer.u8(TAG_LEASE);
     writer.u8(leases.kind[at]!);
@@ -183,7 +185,8 @@ export class SnapshotReading {
     writer.u32(leases.idLow[at]!);
     writer.f64(leases.ttlMs[at]!);
     writer.f64(leases.dueMs[at]!);
-    this.#leasesSum = (this.#leasesSum + crc32(writer.written(start))) >>> 0;
+    const crc = crc32(writer.written(start));
+    this.#leasesSum = (this.#leasesSum + (owner === undefined ? crc : crc32(bytesOfMapKey(owner), crc))) >>> 0;
   }
 
   #oneSession(): void {

@@ -34,6 +34,8 @@ export interface NewLease {
   readonly dueMs: number;
   /** LEASE_GRANTED or LEASE_OF_PUT. */
   readonly kind: number;
+  /** The user who has created it (accounts/user-quota.ts), if any. */
+  readonly owner?: string | undefined;
 }
 
 /** Copies of the columns at one moment. */
@@ -44,6 +46,13 @@ export interface LeaseColumns {
   readonly ttlMs: Float64Array;
   readonly dueMs: Float64Array;
   readonly kind: Uint8Array;
+  /** Empty if no lease has an owner. */
+  readonly owners: readonly (string | undefined)[];
+}
+
+interface OwnerTally {
+  readonly owner: string;
+  leases: number;
 }
 
 /** The records of a lease's keys. */
@@ -72,6 +81,9 @@ export class LeaseTable {
   #only: Float64Array = new Float64Array(0);
   /** The newest records of the keys, for a lease that has had more than one. */
   readonly #several: Map<number, RecordSet> = new Map();
+  /** By slot. It is only filled as far as leases have had owners. */
+  readonly #owners: (OwnerTally | undefined)[] = [];
+  readonly #tallies: Map<string, OwnerTally> = new Map();
   #size = 0;
   /**
    * It is true while a state is restored. The leases are then those of the state's end, so none
@@ -85,6 +97,15 @@ export class LeaseTable {
 
   get count(): number {
     return this.#size;
+  }
+
+  countOf(owner: string): number {
+    return this.#tallies.get(owner)?.leases ?? 0;
+  }
+
+  ownerOf(id: string): string | undefined {
+    const slot = this.#shard(id).get(id);
+    return slot === undefined ? undefined : this.#owners[slot]?.owner;
   }
 
   has(id: string): boolean {
@@ -148,6 +169,21 @@ export class LeaseTable {
     this.#kinds[slot] = lease.kind;
     this.#only[slot] = 0;
     this.#siftUp(at);
+    if (lease.owner !== undefined) this.#own(slot, lease.owner);
+  }
+
+  #own(slot: number, owner: string): void {
+    const tally = this.#tallies.get(owner) ?? { owner, leases: 0 };
+    if (tally.leases++ === 0) this.#tallies.set(owner, tally);
+    while (this.#owners.length < slot) this.#owners.push(undefined);
+    this.#owners[slot] = tally;
+  }
+
+  #disown(slot: number): void {
+    const tally = this.#owners[slot];
+    if (tally === undefined) return;
+    this.#owners[slot] = undefined;
+    if (--tally.leases === 0) this.#tallies.delete(tally.owner);
   }
 
   /**
@@ -219,7 +255,9 @@ export class LeaseTable {
 
   copyColumns(): LeaseColumns {
     const length = this.#heap.length;
+    const owners: (string | undefined)[] = [];
     const columns: LeaseColumns = {
+      owners,
       count: this.#size,
       idHigh: new Uint32Array(this.#size),
       idLow: new Uint32Array(this.#size),
@@ -234,6 +272,7 @@ export class LeaseTable {
       columns.ttlMs[to] = this.#ttlMs[slot]!;
       columns.dueMs[to] = this.#dueMs[slot]!;
       columns.kind[to] = this.#kinds[slot]!;
+      if (this.#tallies.size > 0) owners.push(this.#owners[slot]?.owner);
       to++;
     }
     return columns;
@@ -274,6 +313,7 @@ export class LeaseTable {
 
   #remove(id: string, slot: number): void {
     this.#shard(id).delete(id);
+    if (this.#tallies.size > 0) this.#disown(slot);
     this.#several.delete(slot);
     this.#only[slot] = 0;
     const at = this.#heapAt[slot]!;

@@ -155,6 +155,12 @@ export class SessionTable {
     return session !== undefined;
   }
 
+  countOf(owner: string): number {
+    let count = 0;
+    for (const session of this.#all) if (session.owner === owner) count++;
+    return count;
+  }
+
   /** Gives all sessions of one owner to another one. */
   replaceOwner(owner: string, by: string): void {
     for (const session of this.#all) if (session.owner === owner) session.owner = by;

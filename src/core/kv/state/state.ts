@@ -11,8 +11,9 @@ import { SessionTable } from "./session-table.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 import { Accounts } from "../accounts/accounts.ts";
 import { Authors } from "../accounts/authors.ts";
-import { leaseOfCommand, NTH_LEASE_MAX } from "../table/lease-id.ts";
+import { leaseFromWords, leaseHigh, leaseLow, leaseOfCommand, NTH_LEASE_MAX } from "../table/lease-id.ts";
 import { LeaseWriters } from "../accounts/lease-writers.ts";
+import type { UserQuota } from "../accounts/user-quota.ts";
 import type { LimitExcess } from "../refusals.ts";
 import { excessOf, holdsFor, LimitTallies, type Amount } from "./limit-tallies.ts";
 
@@ -94,13 +95,26 @@ export class RevisionedData {
   }
 
   /**
-   * Returns the `nth` of leaseOfCommand() for the next lease of a command, from `from` on. While auth is
+   * Returns the `nth` of leaseIdOf() for the next lease of a command, from `from` on. While auth is
    * on, it passes over ids that are taken. Or any user could grant them ahead, and make the puts of others fail.
    */
   freeNthLease(index: number, command: number, from: number): number {
     let nth = from;
-    while (this.accounts.isEnabled && nth < NTH_LEASE_MAX && this.leases.has(leaseOfCommand(index, command, nth))) nth++;
+    while (this.accounts.isEnabled && nth < NTH_LEASE_MAX && this.leases.has(this.leaseIdOf(index, command, nth))) nth++;
     return nth;
+  }
+
+  /** Returns the id of the `nth` lease that a command creates. Once auth has been enabled, users cannot predict it. */
+  leaseIdOf(index: number, command: number, nth: number): string {
+    const plain = leaseOfCommand(index, command, nth);
+    const secret = this.accounts.leaseCipher?.encrypt(leaseHigh(plain), leaseLow(plain));
+    // etcd's clients expect a positive id.
+    return (secret && leaseFromWords(secret.high & 0x7fff_ffff, secret.low)) ?? plain;
+  }
+
+  /** Returns whether the user may not have `count` more leases. */
+  exceedsLeaseQuota(quota: UserQuota | undefined, count: number): boolean {
+    return quota !== undefined && this.leases.countOf(quota.owner) + count > quota.max;
   }
 
   /** Counts a record that was restored into the table. */

@@ -1,0 +1,74 @@
+/** Tests that logouts and restores invalidate tokens. */
+import assert from "node:assert/strict";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { test } from "node:test";
+import { SignJWT } from "jose";
+import { Engine } from "../../index.ts";
+import { serve } from "../../server/index.ts";
+import { NAMES, Served } from "../../server/test/served-members.ts";
+import { bytes, startServed, WireClient } from "../../server/test/wire.ts";
+import { addAccounts, AUTH, BAD_TOKEN, logIn, readWith, startWithAccounts } from "./test/served-accounts.ts";
+import { EC, pem } from "./test/signing-keys.ts";
+
+const SOON = { timeout: 120_000 };
+const SIGNED = { bcryptCost: 4, signedTokens: { algorithm: "ES256", privateKey: pem(EC.privateKey) } } as const;
+
+async function logOut(address: string, token: string): Promise<unknown> {
+  return (await fetch(`http://${address}/logout`, { method: "POST", headers: { cookie: `d-engine-token=${token}` } })).json();
+}
+
+for (const [kind, auth] of Object.entries({ simple: { bcryptCost: 4 }, signed: SIGNED })) {
+  test(`a logout revokes one ${kind} token and its watches on every member, also after a restart`, SOON, async (t) => {
+    const cluster = await Served.start(t);
+    const start = async (name: string) => {
+      const server = await serve(cluster.engines.get(name)!, { listen: "127.0.0.1:0", frontEnds: 1, auth });
+      t.after(() => server.close({ timeoutMs: 0 }));
+      return { address: server.addresses[0]!, client: new WireClient(t, server.addresses[0]!) };
+    };
+    const members = await Promise.all(NAMES.map(start));
+    const [first, second] = [members[0]!, members[1]!];
+    await addAccounts(first.client);
+    const [revoked, kept] = [await logIn(first.client, "ann"), await logIn(first.client, "ann")];
+    const watch = second.client.stream("etcdserverpb.Watch", "Watch", { headers: ["token", revoked] });
+    const responses = watch[Symbol.asyncIterator]();
+    watch.send({ create_request: { key: bytes("a") } });
+    assert.equal((await responses.next()).value?.canceled, false);
+    assert.deepEqual(await logOut(first.address, revoked), { revoked: true });
+    for (const { client } of members)
+      assert.deepEqual([await readWith(client, revoked), await readWith(client, kept)], [BAD_TOKEN, "ok"]);
+    assert.match((await responses.next()).value!.cancel_reason, /invalid auth token/);
+    assert.deepEqual(await logOut(second.address, revoked), { revoked: false });
+    await cluster.stop("n3");
+    await cluster.open("n3");
+    await cluster.engines.get("n3")!.waitReady({ timeoutMs: 60_000 });
+    assert.equal(await readWith((await start("n3")).client, revoked), BAD_TOKEN);
+  });
+}
+
+test("a restore invalidates every earlier token, also when the same backup is restored again", SOON, async (t) => {
+  const { client, engine } = await startWithAccounts(t, SIGNED);
+  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-restored-"));
+  const { authRevision: revision } = await client.call(AUTH, "AuthStatus", {});
+  const external = await new SignJWT({ username: "ann", revision })
+    .setExpirationTime("1h")
+    .setProtectedHeader({ alg: "ES256" })
+    .sign(EC.privateKey);
+  const earlier = [external, await logIn(client, "ann")];
+  for (const token of earlier) assert.equal(await readWith(client, token), "ok");
+  const pieces: Uint8Array[] = [];
+  for await (const piece of engine.maintenance.backup()) pieces.push(piece);
+  const backup = async function* (): AsyncGenerator<Uint8Array> {
+    yield* pieces;
+  };
+  for (const name of ["first", "second"]) {
+    const dataDir = path.join(directory, name);
+    await Engine.restore({ from: backup(), dataDir, name: "n1" });
+    const restored = (await startServed(t, { auth: SIGNED }, { dataDir })).client;
+    for (const token of earlier) assert.equal(await readWith(restored, token), BAD_TOKEN);
+    earlier.push(await logIn(restored, "ann"));
+    assert.equal(await readWith(restored, earlier.at(-1)!), "ok");
+  }
+  t.after(() => rm(directory, { recursive: true, force: true }));
+});
