@@ -96,17 +96,19 @@ export class ServiceContext {
 
   /**
    * Writes one command as the caller's. `take` reads its result. Rejects with an error for clients. An urgent
-   * command does not wait for others.
+   * command does not wait for others. A result with long values waits while `outlet` is congested.
    */
   write<T>(
     caller: Caller | undefined,
     add: (batch: CommandBatch) => void,
     take: (reader: ResultReader) => T | Promise<T>,
     isUrgent = false,
+    outlet?: CallContext,
   ): Promise<T> {
     return new Promise((resolve, reject) => {
       try {
         const waiter = {
+          outlet,
           take: (reader: ResultReader): void => {
             try {
               resolve(take(reader));

@@ -538,28 +538,25 @@ test("a watch that the node has refused does not count for the limit of watches,
   );
 });
 
-test("a thread that does not look at the answers to its writes gets only short ones, and the writes are done", async () => {
+test("a thread that does not look at the results of its writes gets all of them later", async () => {
   await withEngine(
     async (engine) => {
       const value = new Uint8Array(1 << 20);
       for (let i = 0; i < 5; i++) await engine.put(`large/${i}`, value);
-      const readAll = (timeoutMs: number) =>
-        engine.txn({ success: [{ increment: "count" }, { range: { prefix: "large/" } }] }, { timeoutMs });
-      // Calls with different timeouts do not share a batch. Their answers would have 500 MiB.
-      const long = Promise.allSettled(Array.from({ length: 100 }, (_, i) => readAll(60_000 + i)));
+      const range = { prefix: "large/", limit: 5 };
+      const bytesRead = async (timeoutMs: number): Promise<number> => {
+        const { results } = await engine.txn({ success: [{ increment: "count" }, { range }] }, { timeoutMs });
+        return results[1]!.kvs.reduce((bytes, kv) => bytes + kv.value.length, 0);
+      };
+      // Calls with different timeouts do not share a batch. Their results have 200 MiB.
+      const long = Promise.all(Array.from({ length: 40 }, (_, i) => bytesRead(60_000 + i)));
       const short = engine.txn({ success: [{ put: "done", value: "yes" }, { get: "count" }] }, { timeoutMs: 61_000 });
       await new Promise((resolve) => setImmediate(resolve));
       // These reads come from shared memory. So the event loop does not run, and no answer is looked at.
       const until = performance.now() + 60_000;
       while ((await engine.get("done", { consistency: "eventual" })) === undefined) assert.ok(performance.now() < until);
-
-      const refusals = (await long).flatMap((one) => (one.status === "rejected" ? [one.reason as unknown] : []));
-      // 96 MiB have room for 20 answers.
-      assert.ok(refusals.length >= 70 && refusals.length < 100, `${refusals.length} refusals`);
-      for (const error of refusals)
-        assert.ok(EngineError.is(error, "OVERLOADED") && error.details.limit === "answerBytes" && error.mayHaveApplied);
-      assert.equal((await short).results[1]?.text(), "100");
-      assert.equal((await readAll(60_000)).results[1]?.kvs.length, 5);
+      assert.deepEqual(new Set(await long), new Set([5 << 20]));
+      assert.equal((await short).results[1]?.text(), "40");
     },
     { thread: "worker" },
   );

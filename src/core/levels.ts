@@ -46,6 +46,9 @@ export const ACCOUNTS_LEVEL = 2;
 /** From this level on, each sector of the log has a stamp (storage/log/log-format.ts). */
 export const STAMPS_LEVEL = 2;
 
+/** From this level on, the results of writes omit long values (kv/results/omitted-values.ts). */
+export const OMITTED_VALUES_LEVEL = 2;
+
 /** The highest level that this program knows. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
 

@@ -238,6 +238,7 @@ export class Node {
       isHeld: () => this.#state.holdsCalls,
       isCopyBehind: () => this.#snapshots.lag?.isLong === true,
       isLed: () => this.#raft?.leader !== undefined,
+      isBehind: (call) => this.#state.isBehind?.(call) === true,
       session:
         this.#state.kv === undefined
           ? undefined
@@ -485,7 +486,9 @@ export class Node {
       turnRecordsMax: this.#options.turnRecordsMax,
       onTerm: (term) => this.#proposals.onTermApplied(term),
       callOf: (header) => this.#proposals.callOf(header),
+      deliveryOf: (header) => this.#proposals.deliveryOf(header),
       onResults: (header, results) => {
+        if (this.#proposals.hasHeldBack) this.#wake();
         const call = this.#proposals.callOf(header);
         if (this.#proposals.onApplied(header, results)) return;
         if (call === undefined || this.#ownWrites.done(call, results)) return;

@@ -157,7 +157,7 @@ function bodyOf(call: ToNode): Request {
     case "write":
       return { write: { commands: call.record.subarray(BATCH_PREFIX_BYTES), session: readBatchSession(call.record) } };
     case "read":
-      return { read: { keys: call.reads, revision: call.revision } };
+      return { read: { keys: call.reads, revision: call.revision, mod_revisions: call.modRevisions } };
     case "readTxn":
       return { read_txn: call.txn };
     case "range":

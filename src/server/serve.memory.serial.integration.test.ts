@@ -15,6 +15,10 @@ import { test, type TestContext } from "node:test";
 import { fileURLToPath } from "node:url";
 import { setTimeout } from "node:timers/promises";
 import { WebSocket } from "ws";
+import { encodeProto } from "../api/codec/message-codec.ts";
+import { BATCH_PREFIX_BYTES } from "../core/batch.ts";
+import { CommandBatch } from "../core/kv/commands/command.ts";
+import { packTxn } from "../core/kv/commands/txn-codec.ts";
 
 const LIMIT_MB = 300;
 const CONNECTIONS = 30;
@@ -298,6 +302,18 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
     calls: 1,
     answerBytes: 1,
   }),
+  "batches of connect() whose every write reads a value": (context, address, seen) => {
+    const key = Uint8Array.of(0x76);
+    const batch = new CommandBatch();
+    batch.put(key, new Uint8Array(2_900));
+    while (batch.count < 1_024) batch.txn(packTxn({ compare: [], success: [{ kind: "get", key }], failure: [] }));
+    const write = { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) };
+    const requests = Array.from({ length: 20 }, (_, at) =>
+      framed(encodeProto("d_engine.remote.Request", { id: at + 1, timeout_ms: 60_000, write })),
+    );
+    for (let i = 0; i < CONNECTIONS; i++)
+      ask(open(context, address, 0), "/d_engine.remote.Remote/Calls", Buffer.concat(requests), { seen, isWhole: false });
+  },
   "the keys of a lease": askForLeaseKeys,
   "deletions with all previous values": deleteAll,
   "scans of d-engine's own protocol": askAll("/d_engine.client.RaftClientService/HandleClientScan", [0x12, 1, 0x6b]),
@@ -431,5 +447,20 @@ test(
         });
       }
     }
+  },
+);
+
+test(
+  "a small process returns the results of all applied writes, however large they are together",
+  { skip, timeout: 300_000 },
+  async (context) => {
+    const { address, peakMb } = await start(context);
+    const session = open(context, address, 65_535);
+    const success = [{ request_put: { key: Buffer.from("count") } }, { request_range: { key: Buffer.from("k1") } }];
+    const request = framed(encodeProto("etcdserverpb.TxnRequest", { success }));
+    // 50 MB, of which the connection may buffer 8.
+    const calls = Array.from({ length: 500 }, () => statusOf(session, "/etcdserverpb.KV/Txn", request));
+    assert.deepEqual(new Set(await Promise.all(calls)), new Set(["0"]));
+    assert.ok(peakMb() < LIMIT_MB, `${peakMb().toFixed(0)} MB`);
   },
 );

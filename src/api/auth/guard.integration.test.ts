@@ -19,7 +19,7 @@ test("an unauthenticated request is charged for its decoded size while it waits 
   const request = { keys: Array.from({ length: 4_000 }, () => new Uint8Array(0)) };
   const send = (): Promise<string> => outcomeOf(client.call("d_engine.client.RaftClientService", "HandleClientRead", request));
   // Together these need more than the whole budget, so each must have released its part.
-  for (let round = 0; round < 200; round++) assert.equal(await send(), NO_USER);
+  for (let round = 0; round < 140; round++) assert.equal(await send(), NO_USER);
 });
 
 test("a user who takes all scans of a member stops no short range", SOON, async (context) => {

@@ -11,6 +11,7 @@ import * as command from "../../core/kv/commands/command.ts";
 import { checkTxn } from "../../core/kv/commands/txn-check.ts";
 import { readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand } from "../../core/kv/commands/txn-command.ts";
+import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import { CLIENT_SESSION_PLACE, withShortBounds } from "../../core/kv/limits.ts";
 import { ReadReader, READS_MAX } from "../../core/kv/reads/point-reads.ts";
 import { limitOf, type RefusalCode } from "../../core/kv/refusals.ts";
@@ -103,16 +104,17 @@ export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, other
 function checkedWrite(
   { commands: bytes, session }: ProtoMessage<"d_engine.remote.Write">,
   limits: MemberLimits,
-): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isOfAccounts"> {
+): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isOfAccounts" | "isWide" | "isRelayed"> {
   const reader = new command.CommandReader();
   // The members judge whether their cluster has reached the level of a command.
   reader.open(bytes, FEATURE_LEVEL);
   let commands = 0;
   let isUrgent = true;
   let isOfAccounts = true;
+  let isWide = false;
   for (let at = 0; at < bytes.length; at += reader.length) {
     demand(commands < CLIENT_SESSION.window, `a write has at most ${CLIENT_SESSION.window} commands`);
-    checkNextCommand(reader, commands++, limits);
+    isWide = checkNextCommand(reader, commands++, limits) || isWide;
     isUrgent &&= reader.op === command.OP_LEASE_RENEW;
     isOfAccounts &&= ACCOUNT_OPS.has(reader.op);
   }
@@ -124,10 +126,11 @@ function checkedWrite(
     demand(session.acked < session.sequence, "a write comes after those that were acknowledged");
     writeBatchSession(record, session);
   }
-  return { record, commands, inSessions: session !== undefined, isUrgent, isOfAccounts };
+  return { record, commands, inSessions: session !== undefined, isUrgent, isOfAccounts, isWide, isRelayed: true };
 }
 
-function checkNextCommand(reader: command.CommandReader, place: number, limits: MemberLimits): void {
+/** Returns whether the command is wide. */
+function checkNextCommand(reader: command.CommandReader, place: number, limits: MemberLimits): boolean {
   const fault = reader.next();
   demand(fault !== "end", "a command is cut off");
   if (fault !== undefined) throw refused(fault);
@@ -136,12 +139,13 @@ function checkNextCommand(reader: command.CommandReader, place: number, limits: 
   // Only a member may say that somebody has logged in or out.
   const change = reader.op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
   demand(change?.kind !== "logIn" && change?.kind !== "logOut", "only members may send this");
-  if (reader.op === command.OP_TXN) checkedTxn(reader.value(), limits);
+  if (reader.op === command.OP_TXN) return isWideTxn(checkedTxn(reader.value(), limits));
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {
     checkSessionOwner(place);
     demand(reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs, "the session is too large");
   }
+  return command.isWideWrite(reader);
 }
 
 function checkSessionOwner(lowWord: number): void {
@@ -159,12 +163,14 @@ function checkedTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand 
 function checkedKeys({
   keys,
   revision,
-}: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision"> {
+  mod_revisions: modRevisions,
+}: ProtoMessage<"d_engine.remote.Read">): Pick<Call<"read">, "reads" | "count" | "revision" | "modRevisions"> {
   const reader = new ReadReader(keys);
   let count = 0;
   while (count <= READS_MAX && reader.next() !== undefined) count++;
   demand(count > 0 && count <= READS_MAX, `a read has 1 to ${READS_MAX} keys`);
-  return { reads: new Uint8Array(keys), count, revision: revision };
+  demand(modRevisions.length === 0 || modRevisions.length === count, "a read of versions has one revision for each key");
+  return { reads: new Uint8Array(keys), count, revision, modRevisions: modRevisions.length === 0 ? undefined : modRevisions };
 }
 
 function checkedRange(

@@ -20,6 +20,8 @@ import {
   type RemoteAnswer,
 } from "./protocol.ts";
 import { RelayedWatch, type WatchOutlet } from "./relayed-watch.ts";
+import { resultBytesOf, type WriteWindow } from "./write-window.ts";
+import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { UserCalls } from "../../client/auth/user-calls.ts";
 import { reserveOf, RESERVE } from "../../client/calls/reserves.ts";
@@ -30,6 +32,8 @@ const RELAYED_MAX = 2 * STREAM_CALLS_MAX;
 const CALL_BYTES = 1_024;
 /** A longer answer to a read does not queue behind others. It is read again when its turn comes. */
 const QUEUED_ANSWER_BYTES_MAX: number = 16 << 10;
+/** A stream is not read while more than this many bytes of its writes wait. Pings and renewals pass until then. */
+const WAITING_BYTES_HIGH: number = 256 << 10;
 /** In these states a member serves nobody. Its clients turn to another one. */
 const ENDED_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
 
@@ -39,6 +43,7 @@ export interface ServedStreamOptions {
   readonly caller: Caller;
   /** The memory for the calls of all streams. */
   readonly room: AnswerRoom;
+  readonly writes: WriteWindow;
   readonly messageBytesMax: number;
   /** Returns false if many bytes are waiting. Then onWritable() must be called when they have left. */
   send(answer: MessageInit<"d_engine.remote.Answer">): boolean;
@@ -53,6 +58,14 @@ interface Relayed {
   /** The id under which the node knows it. */
   id: CallId;
   isPutOff: boolean;
+  /** What a write has reserved in the window. */
+  resultBytes: number;
+}
+
+interface WaitingWrite {
+  readonly bytes: number;
+  readonly resultBytes: number;
+  readonly arrivedAt: number;
 }
 
 export class ServedStream implements WatchOutlet {
@@ -67,6 +80,14 @@ export class ServedStream implements WatchOutlet {
   /** These wait for room in the stream. Only the first of the reads can be at the node. */
   readonly #blocked = new Set<RelayedWatch>();
   readonly #putOff = new Set<Relayed>();
+  /** The writes that have not been passed to the node yet, in order. */
+  readonly #waitingWrites = new Map<Relayed, WaitingWrite>();
+  #waitingBytes = 0;
+  /** A stream has one wide write in flight, so that their results cannot pile up in its connection. */
+  #wideWrite: Relayed | undefined;
+  /** The node's ids of the writes whose omitted values it keeps, by the client's ids. */
+  readonly #pinnedWrites = new Map<CallId, CallId>();
+  #onReadable: (() => void) | undefined;
   readonly #closed = new AbortController();
   #isFull = false;
   #isGreeting = false;
@@ -93,6 +114,11 @@ export class ServedStream implements WatchOutlet {
     } catch (error) {
       this.#fail(request.id, error);
     }
+  }
+
+  /** Returns a promise while so many writes wait that no further request should be read. */
+  whenReadable(): Promise<void> | undefined {
+    return this.#waitingBytes <= WAITING_BYTES_HIGH ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
   }
 
   #serve(request: RemoteRequest): void {
@@ -167,17 +193,61 @@ export class ServedStream implements WatchOutlet {
       const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: 50 };
       throw new EngineError("OVERLOADED", "too many calls of remote clients are under way on this member", details);
     }
-    const relayed = { call, bytes, id: 0, isPutOff: false };
+    const relayed = { call, bytes, id: 0, isPutOff: false, resultBytes: 0 };
     this.#calls.set(call.call, relayed);
-    this.#ask(relayed).catch(this.#end);
+    if (call.kind === "write" && call.isUrgent !== true) this.#queueWrite(relayed, call.record);
+    else this.#ask(relayed).catch(this.#end);
   }
 
-  async #ask(relayed: Relayed): Promise<void> {
+  #queueWrite(relayed: Relayed, record: Uint8Array): void {
+    const { writes } = this.#options;
+    this.#waitingWrites.set(relayed, {
+      bytes: record.length,
+      resultBytes: resultBytesOf(record),
+      arrivedAt: this.#engine.context.clock.now(),
+    });
+    this.#countWaiting(record.length);
+    this.#passWrites();
+    if (!this.#waitingWrites.has(relayed) || writes.waitingBytes <= writes.waitingBytesMax) return;
+    this.#cancel(relayed.call.call);
+    const details = { limit: "pendingBytes", max: writes.waitingBytesMax, retryAfterMs: 100 };
+    throw new EngineError("OVERLOADED", `more than ${details.max} bytes of writes are waiting: nothing was changed`, details);
+  }
+
+  /** Passes writes to the node for as long as there is memory for their results. */
+  readonly #passWrites = (): void => {
+    const { writes } = this.#options;
+    for (const [relayed, { resultBytes, arrivedAt }] of this.#waitingWrites) {
+      const { call } = relayed;
+      const isWide = call.kind === "write" && call.isWide === true;
+      if (resultBytes > 0 && (this.#isFull || (isWide && this.#wideWrite !== undefined))) break;
+      if (!writes.reserve(resultBytes, this.#passWrites)) return;
+      relayed.resultBytes = resultBytes;
+      if (isWide) this.#wideWrite = relayed;
+      this.#unqueueWrite(relayed);
+      const timeoutMs = Math.max(0, Math.ceil(call.timeoutMs - (this.#engine.context.clock.now() - arrivedAt)));
+      this.#ask(relayed, timeoutMs).catch(this.#end);
+    }
+    writes.leave(this.#passWrites);
+  };
+
+  #unqueueWrite(relayed: Relayed): void {
+    const waiting = this.#waitingWrites.get(relayed);
+    if (this.#waitingWrites.delete(relayed)) this.#countWaiting(-waiting!.bytes);
+  }
+
+  #countWaiting(bytes: number): void {
+    this.#waitingBytes += bytes;
+    this.#options.writes.waitingBytes += bytes;
+    if (this.#waitingBytes <= WAITING_BYTES_HIGH) this.#onReadable?.();
+  }
+
+  async #ask(relayed: Relayed, timeoutMs: number = relayed.call.timeoutMs): Promise<void> {
     const { call } = relayed;
     const isWrite = call.kind === "write" || call.kind === "moveLeader" || call.kind === "changeMember";
     try {
       const own = this.#forNode(call);
-      const asked = this.#sender.ask(call.timeoutMs, (id) => ({ ...own, call: id }), isWrite);
+      const asked = this.#sender.ask(timeoutMs, (id) => ({ ...own, call: id, timeoutMs }), isWrite);
       relayed.id = asked.call;
       const answer = await asked.reply;
       if (this.#calls.get(call.call) === relayed) this.#onAnswer(relayed, answer);
@@ -209,9 +279,18 @@ export class ServedStream implements WatchOutlet {
       return;
     }
     if (!isHeldCall(call)) this.#forget(relayed);
+    if (relayed.resultBytes > 0 && answer.kind === "written" && splitResults(answer.results).some(omitsValues))
+      this.#keepValues(relayed);
     const told = answer.kind === "members" ? { ...answer, members: publicMembers(answer.members) } : answer;
     this.send({ ...told, call: call.call } as FromNode);
     if (this.#putOff.delete(relayed)) this.#askAgain();
+  }
+
+  /** The node keeps the omitted values until the client has read them and cancels the write's id. */
+  #keepValues({ call, id }: Relayed): void {
+    const isKept = this.#pinnedWrites.size < STREAM_CALLS_MAX && !this.#pinnedWrites.has(call.call);
+    if (isKept) this.#pinnedWrites.set(call.call, id);
+    else this.#sender.tell({ kind: "cancel", call: id });
   }
 
   #askAgain(): void {
@@ -235,6 +314,8 @@ export class ServedStream implements WatchOutlet {
       this.#blocked.delete(watch);
       watch.member.close();
     }
+    const pinned = this.#pinnedWrites.get(id);
+    if (this.#pinnedWrites.delete(id)) this.#sender.tell({ kind: "cancel", call: pinned! });
     const relayed = this.#calls.get(id);
     if (relayed === undefined) return;
     this.#forget(relayed);
@@ -247,9 +328,15 @@ export class ServedStream implements WatchOutlet {
     if (isHeldCall(call)) this.#sender.tell({ kind: "cancel", call: id });
   }
 
-  #forget({ call, bytes }: Relayed): void {
-    this.#calls.delete(call.call);
-    this.#options.room.give(bytes);
+  #forget(relayed: Relayed): void {
+    this.#calls.delete(relayed.call.call);
+    this.#options.room.give(relayed.bytes);
+    if (relayed.call.kind !== "write") return;
+    this.#unqueueWrite(relayed);
+    this.#options.writes.release(relayed.resultBytes);
+    if (this.#wideWrite === relayed) this.#wideWrite = undefined;
+    // The result is sent first, and may fill the stream.
+    if (this.#waitingWrites.size > 0) queueMicrotask(this.#passWrites);
   }
 
   /** A change of the status is sent first, because the answer may depend on it. */
@@ -272,6 +359,7 @@ export class ServedStream implements WatchOutlet {
   onWritable(): void {
     this.#isFull = false;
     this.#askAgain();
+    this.#passWrites();
     for (const watch of this.#blocked) {
       if (this.#isFull) break;
       this.#blocked.delete(watch);
@@ -290,7 +378,8 @@ export class ServedStream implements WatchOutlet {
     this.#closed.abort();
     this.#releaseHold();
     this.#putOff.clear();
-    for (const id of [...this.#calls.keys(), ...this.#watches.keys()]) this.#cancel(id);
+    for (const id of [...this.#calls.keys(), ...this.#watches.keys(), ...this.#pinnedWrites.keys()]) this.#cancel(id);
+    this.#options.writes.leave(this.#passWrites);
   }
 }
 

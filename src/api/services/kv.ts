@@ -131,7 +131,7 @@ function put(context: ServiceContext, request: PutMessage, call: CallContext, ca
   const { backend } = context;
   try {
     backend.writes().put(request.key, request.value, options);
-    const waiter = new PutWaiter(context, request.prev_kv ? request.key : undefined);
+    const waiter = new PutWaiter(context, request.prev_kv ? request.key : undefined, call);
     backend.wrote(waiter, caller);
     return waiter;
   } catch (error) {
@@ -141,12 +141,14 @@ function put(context: ServiceContext, request: PutMessage, call: CallContext, ca
 
 /** Waits for one put. It needs neither a closure nor a promise. */
 class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
+  readonly outlet: CallContext;
   readonly #context: ServiceContext;
   /** The key whose previous value the client has asked for. */
   readonly #key: Uint8Array | undefined;
 
-  constructor(context: ServiceContext, key: Uint8Array | undefined) {
+  constructor(context: ServiceContext, key: Uint8Array | undefined, outlet: CallContext) {
     super();
+    this.outlet = outlet;
     this.#context = context;
     this.#key = key;
   }
@@ -154,8 +156,7 @@ class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
   take(reader: ResultReader): void {
     const { revision } = reader;
     if (!reader.cut) return this.succeed(encodePutResponse(this.#context.heads, revision, reader.prevKv()));
-    // The previous values of the batch were too large for one answer. So the value is read from
-    // history.
+    // Below feature level 2, a result that does not fit is cut. So the value is read from history.
     previousOf(this.#context, this.#key!, revision).then(
       (kv) => this.succeed(encodePutResponse(this.#context.heads, revision, kv)),
       () => this.fail(etcdError("answerTooLarge")),
@@ -202,6 +203,8 @@ function deleteRange(
       }
       return encodeDeleteResponse(context.heads, reader.revision, reader.deleted, reader.prevKvs());
     },
+    false,
+    call,
   );
 }
 

@@ -4,6 +4,7 @@ import { etcdError, wireError } from "../etcd-errors.ts";
 import { FewAtATime } from "../few-at-a-time.ts";
 import type { ServiceHandlers } from "../handlers.ts";
 import { ServedStream } from "../remote/served-stream.ts";
+import { WriteWindow } from "../remote/write-window.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { readKeyHistory } from "./key-history.ts";
 
@@ -13,6 +14,8 @@ const HISTORIES_MAX = 4;
 /** Returns the handlers. `messageBytesMax` is the size of the largest request that the server takes. */
 export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
   const room = new AnswerRoom(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
+  const { answerBytesMax } = context.backend.internals.context.settings;
+  const writes = new WriteWindow(2 * answerBytesMax, Math.max(2 * answerBytesMax, 4 * messageBytesMax));
   const histories = new FewAtATime(HISTORIES_MAX);
   return {
     History: (request, call) =>
@@ -30,6 +33,7 @@ export function remoteService(context: ServiceContext, messageBytesMax: number):
         engine: context.backend.internals,
         caller,
         room,
+        writes,
         messageBytesMax,
         end,
         send: (answer) => {
@@ -37,12 +41,16 @@ export function remoteService(context: ServiceContext, messageBytesMax: number):
           return writable === undefined;
         },
       });
+      // The loop below may be waiting for the window, and not for a request.
+      call.onCancel(() => stream.close());
       const forgetStop = context.onStop(() => end(etcdError("stopped")));
       try {
         for await (const request of call) {
           stream.receive(request);
           // A client that does not read its answers cannot ask for more.
           if (writable !== undefined) await writable;
+          const readable = stream.whenReadable();
+          if (readable !== undefined) await readable;
         }
       } finally {
         forgetStop();

@@ -6,6 +6,7 @@ import { auditDenial } from "../../client/auth/audited-calls.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import { type CompareResult, type TxnCommand, type TxnCompare, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
+import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
 import type { CallContext } from "../../rpc/index.ts";
 import { etcdError } from "../etcd-errors.ts";
@@ -47,8 +48,10 @@ export function txn(
   if (isRead) return read(context, request, command, caller);
   return context.write(
     caller,
-    (batch) => batch.txn(packTxn(command, txnOpsMax)),
+    (batch) => batch.txn(packTxn(command, txnOpsMax), isWideTxn(command)),
     (reader) => answerOf(context, request, reader),
+    false,
+    call,
   );
 }
 

@@ -103,6 +103,7 @@ export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, wait
   const [described] = describeCommands(batch.lastCommand());
   let isNoted = false;
   return {
+    outlet: waiter.outlet,
     take: (reader) => {
       isNoted = true;
       noteResult(audit, caller, described!, reader);

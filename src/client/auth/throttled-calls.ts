@@ -37,7 +37,9 @@ export function throttled(throttle: Throttle, caller: Caller, call: ToNode, need
     if (excesses.includes(undefined)) return { ...call, record: withRefusals(call.record, excesses) };
     // A refusal in the log would cost the cluster as much as the write. The batch has one error.
     excess = excesses[0];
-  } else if (call.kind === "read") excess = throttle.takeEach(caller, needs);
+  }
+  // The values of a write's result belong to that write.
+  else if (call.kind === "read" && call.modRevisions === undefined) excess = throttle.takeEach(caller, needs);
   // The further pages of a scan belong to the operation that has begun it.
   else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = throttle.take(caller, needs);
   if (excess !== undefined) throw limitError(excess);

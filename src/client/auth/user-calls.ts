@@ -39,6 +39,7 @@ interface Question {
 
 export class UserCalls extends CallSender implements WatchRights {
   readonly caller: Caller;
+  readonly resultBytesMax: number;
   readonly #calls: Calls;
   readonly #clock: Clock;
   readonly #gate: Gate;
@@ -54,9 +55,10 @@ export class UserCalls extends CallSender implements WatchRights {
   /** The batch into which the caller packs its command. */
   #batch: CommandBatch | undefined;
 
-  constructor({ calls, clock, audit }: EngineContext, gate: Gate, caller: Caller) {
+  constructor({ calls, clock, audit, settings }: EngineContext, gate: Gate, caller: Caller) {
     super();
     this.caller = caller;
+    this.resultBytesMax = settings.answerBytesMax;
     this.#calls = calls;
     this.#clock = clock;
     this.#gate = gate;

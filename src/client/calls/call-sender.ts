@@ -23,6 +23,8 @@ export interface Asked<K extends FromNode["kind"]> {
  * throws an EngineError, the write rejects with that.
  */
 export interface WriteWaiter {
+  /** Where the response goes. The long values of the result are not read while that is congested. */
+  readonly outlet?: { readonly isCongested?: boolean } | undefined;
   take(reader: ResultReader): void;
   reject(error: EngineError): void;
 }
@@ -43,6 +45,8 @@ export interface Freshness {
 export abstract class CallSender {
   /** The feature level of the cluster. Commands that are newer are refused here. */
   abstract featureLevel: number;
+  /** The limit on the result of one write, with its values. */
+  abstract readonly resultBytesMax: number;
 
   /**
    * Returns the batch of the tick. The caller packs one command into it and then calls wrote().

@@ -5,7 +5,7 @@
  */
 import { failure } from "../caller-stack.ts";
 import { refusalError } from "./refusal-errors.ts";
-import { COMMANDS_MAX } from "../../core/kv/limits.ts";
+import { ANSWER_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limits.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { AnswerReader, ReadBatch, READS_MAX } from "../../core/kv/reads/point-reads.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
@@ -16,6 +16,7 @@ import type { CallId, Consistency, FromNode, ToNode } from "../../node/context/b
 import { unreadBytesOf } from "../../node/context/call-table.ts";
 import { CallSender, type Asked, type Freshness, type ReadWaiter, type WriteWaiter } from "./call-sender.ts";
 import { reserveOf, reserveOfWrite } from "./reserves.ts";
+import { ValueFetcher } from "./value-fetcher.ts";
 
 interface Call {
   readonly isWrite: boolean;
@@ -33,6 +34,8 @@ export interface CallsOptions {
   readonly clock: Clock;
   readonly pendingCallsMax: number;
   readonly requestBytesMax: number;
+  /** The limit on the result of a write that has a caller. Default: that of the application. */
+  readonly userResultBytesMax?: number | undefined;
   /** The first id. Several threads that share a node must use different ids. The default is 1. */
   readonly firstCall?: CallId | undefined;
   post(messages: readonly ToNode[]): void;
@@ -41,6 +44,8 @@ export interface CallsOptions {
 interface OpenWrites {
   readonly batch: CommandBatch;
   readonly waiters: WriteWaiter[];
+  /** For each waiter, whether its command has a caller. */
+  readonly hasCaller: boolean[];
   readonly timeoutMs: number;
   readonly isOfAccounts: boolean;
 }
@@ -72,7 +77,9 @@ const TAKEN_BYTES: number = 1 << 20;
 const SWEEP_MS = 500;
 
 export class Calls extends CallSender {
+  readonly resultBytesMax: number = ANSWER_BYTES_MAX;
   readonly #options: CallsOptions;
+  readonly #values: ValueFetcher;
   readonly #calls = new Map<CallId, Call>();
   #outbox: ToNode[] = [];
   #writes: OpenWrites | undefined;
@@ -110,6 +117,16 @@ export class Calls extends CallSender {
     super();
     this.#options = options;
     this.#nextCall = options.firstCall ?? 1;
+    this.#values = new ValueFetcher(options.clock, (read, timeoutMs, done) => {
+      const call = this.#nextCall++;
+      this.#addBatch(call, timeoutMs, 0, {
+        isWrite: false,
+        fail: () => done(undefined),
+        succeed: (message) => done((message as FromNode & { readonly kind: "read" }).answers),
+      });
+      // Sent at once, so that a client that is closing does not look idle in between.
+      options.post([read(call)]);
+    });
   }
 
   /**
@@ -129,6 +146,7 @@ export class Calls extends CallSender {
       writes === undefined ||
       writes.timeoutMs !== timeoutMs ||
       writes.isOfAccounts !== isOfAccounts ||
+      writes.batch.isWide ||
       writes.batch.bytes > this.#batchBytesMax ||
       writes.waiters.length >= this.#batchCallsMax
     ) {
@@ -136,6 +154,7 @@ export class Calls extends CallSender {
       writes = {
         batch: new CommandBatch(this.#capacityBytes, this.#options.requestBytesMax, this.featureLevel),
         waiters: [],
+        hasCaller: [],
         timeoutMs,
         isOfAccounts,
       };
@@ -152,7 +171,8 @@ export class Calls extends CallSender {
   /** Without `caller`, the command is the application's. */
   wrote(waiter: WriteWaiter, caller?: Caller): void {
     if (this.#packed!.batch.bytes > this.#sharedBytesMax && this.#packed === this.#writes) this.#isolateLast();
-    const { batch, waiters } = this.#packed!;
+    const { batch, waiters, hasCaller } = this.#packed!;
+    hasCaller.push(caller !== undefined);
     if (caller !== undefined) batch.calledBy(caller);
     waiters.push(this.observeWrite === undefined ? waiter : this.observeWrite(batch, waiter, caller));
     this.#pending++;
@@ -164,7 +184,7 @@ export class Calls extends CallSender {
     if (writes.waiters.length === 0) return;
     const batch = writes.batch.splitLast();
     this.#closeWrites();
-    this.#packed = this.#writes = { ...writes, batch, waiters: [] };
+    this.#packed = this.#writes = { ...writes, batch, waiters: [], hasCaller: [] };
   }
 
   read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void {
@@ -272,6 +292,7 @@ export class Calls extends CallSender {
     this.#ended = make(false);
     this.#refusal ??= this.#ended;
     this.#sweep?.cancel();
+    this.#values.end();
     const calls = [...this.#calls.values()];
     this.#calls.clear();
     for (const call of calls) call.fail(make(call.isWrite));
@@ -373,7 +394,7 @@ export class Calls extends CallSender {
     if (writes !== undefined) this.#sendWrites(writes, false);
   }
 
-  #sendWrites({ batch, waiters, timeoutMs, isOfAccounts }: OpenWrites, isUrgent: boolean): void {
+  #sendWrites({ batch, waiters, hasCaller, timeoutMs, isOfAccounts }: OpenWrites, isUrgent: boolean): void {
     if (waiters.length === 0) return;
     const call = this.#nextCall++;
     this.#addBatch(call, timeoutMs, waiters.length, {
@@ -383,7 +404,12 @@ export class Calls extends CallSender {
       },
       succeed: (message) => {
         const reader = new ResultReader((message as FromNode & { readonly kind: "written" }).results);
-        for (const waiter of waiters) {
+        // The node keeps the omitted values of the batch until its call is cancelled.
+        let incomplete = 1;
+        let omitsValues = false;
+        const onComplete = (): void => void (--incomplete === 0 && this.tell({ kind: "cancel", call }));
+        for (let at = 0; at < waiters.length; at++) {
+          const waiter = waiters[at]!;
           if (!reader.next())
             waiter.reject(
               new EngineError("INTERNAL", "a command was not understood by the members", {
@@ -391,20 +417,49 @@ export class Calls extends CallSender {
               }),
             );
           else if (reader.refusal !== undefined) waiter.reject(refusalError(reader.refusal));
-          else {
-            try {
-              waiter.take(reader);
-            } catch (error) {
-              waiter.reject(EngineError.is(error) ? error : notTaken(error, true));
-            }
-          }
+          else if (reader.omitsValues) {
+            incomplete++;
+            omitsValues = true;
+            this.#complete(reader, waiter, { timeoutMs, hasCaller: hasCaller[at]!, onComplete });
+          } else deliver(reader, waiter);
         }
         forget(waiters);
+        if (!omitsValues) return;
+        this.#values.pump();
+        onComplete();
       },
     });
+    const { isWide } = batch;
     const record = batch.finish();
     this.#capacityBytes = Math.min(record.length + (record.length >>> 3), BATCH_BYTES_MAX + (BATCH_BYTES_MAX >>> 3));
-    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent, isOfAccounts });
+    this.#outbox.push({ kind: "write", call, record, commands: waiters.length, timeoutMs, isUrgent, isOfAccounts, isWide });
+  }
+
+  /** Settles a write when the omitted values of its result have been read. It counts as pending until then. */
+  #complete(
+    reader: ResultReader,
+    waiter: WriteWaiter,
+    {
+      timeoutMs,
+      hasCaller,
+      onComplete,
+    }: { readonly timeoutMs: number; readonly hasCaller: boolean; readonly onComplete: () => void },
+  ): void {
+    this.#pending++;
+    this.#values.add({
+      result: reader.bytes(),
+      revision: reader.revision,
+      timeoutMs,
+      bytesMax: (hasCaller ? this.#options.userResultBytesMax : undefined) ?? this.resultBytesMax,
+      isCongested: () => waiter.outlet?.isCongested === true,
+      done: (result) => {
+        this.#pending--;
+        const complete = new ResultReader(result);
+        complete.next();
+        deliver(complete, waiter);
+        onComplete();
+      },
+    });
   }
 
   #closeReads(): void {
@@ -506,6 +561,14 @@ export class Calls extends CallSender {
       );
     }
     if (this.#calls.size > 0) this.#armSweep();
+  }
+}
+
+function deliver(reader: ResultReader, waiter: WriteWaiter): void {
+  try {
+    waiter.take(reader);
+  } catch (error) {
+    waiter.reject(EngineError.is(error) ? error : notTaken(error, true));
   }
 }
 

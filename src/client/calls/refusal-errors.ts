@@ -13,13 +13,13 @@ export function packingError(error: unknown): unknown {
 }
 
 /**
- * Returns the error of a write that was done, and whose answer exceeds `max` bytes. `what` says
- * what was done, and which part of the answer is missing.
+ * Returns the error of a write whose outcome is known, but whose values cannot be returned. `outcome`
+ * says what happened, and names the values.
  */
-export function answerTooLong(what: string, max: number): EngineError {
+export function answerTooLong(outcome: string, max: number, hasWritten = true): EngineError {
   const limits = { limit: "answerBytes", max, retryAfterMs: 0 };
-  const message = `${what} what one answer may hold, alone or together with others that this thread has not looked at`;
-  return new EngineError("OVERLOADED", message, limits, { mayHaveApplied: true });
+  const message = `${outcome} cannot be returned: they exceed ${max} bytes or are no longer available; read them separately`;
+  return new EngineError("OVERLOADED", message, limits, { mayHaveApplied: hasWritten });
 }
 
 /** Returns the error of reads whose answers exceed together what one answer may hold. */

@@ -3,6 +3,7 @@ import { COUNTERS_LEVEL } from "../../core/levels.ts";
 import { checkTxn } from "../../core/kv/commands/txn-check.ts";
 import { packTxn, readTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
+import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
@@ -61,7 +62,7 @@ export class LocalTransactions {
       return this.#context.cancellable(signal, call, reply).then(({ results }) => {
         const reader = new ResultReader(results);
         reader.next();
-        return resultOf(txn, reader, settings.answerBytesMax);
+        return resultOf(txn, reader, calls.resultBytesMax);
       });
     }
     if (calls.featureLevel < COUNTERS_LEVEL && checkTxn(txn, settings.txnOpsMax, calls.featureLevel) !== undefined) {
@@ -70,15 +71,15 @@ export class LocalTransactions {
       return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, (leftMs) => this.#run(copy, leftMs, signal));
     }
     if (signal === undefined) {
-      const waiter = new TxnWaiter(txn, settings.answerBytesMax);
-      calls.writes(timeoutMs).txn(packed);
+      const waiter = new TxnWaiter(txn, calls.resultBytesMax);
+      calls.writes(timeoutMs).txn(packed, isWideTxn(txn));
       calls.wrote(waiter);
       return waiter.promise;
     }
     return this.#context.command(
       { signal, timeoutMs, explain: (error) => namingDenied(error, () => needsOfTxn(txn)) },
-      (batch) => batch.txn(packed),
-      (result) => resultOf(txn, result, settings.answerBytesMax),
+      (batch) => batch.txn(packed, isWideTxn(txn)),
+      (result) => resultOf(txn, result, calls.resultBytesMax),
     );
   }
 }
@@ -90,11 +91,11 @@ class TxnWaiter implements WriteWaiter {
   readonly promise: Promise<AnyTxnResult> = new Promise<AnyTxnResult>(capture);
   readonly #resolve: (result: AnyTxnResult | PromiseLike<never>) => void = capturedResolve;
   readonly #txn: TxnCommand;
-  readonly #answerBytesMax: number;
+  readonly #resultBytesMax: number;
 
-  constructor(txn: TxnCommand, answerBytesMax: number) {
+  constructor(txn: TxnCommand, resultBytesMax: number) {
     this.#txn = txn;
-    this.#answerBytesMax = answerBytesMax;
+    this.#resultBytesMax = resultBytesMax;
   }
 
   reject(error: EngineError): void {
@@ -102,7 +103,7 @@ class TxnWaiter implements WriteWaiter {
   }
 
   take(reader: ResultReader): void {
-    this.#resolve(resultOf(this.#txn, reader, this.#answerBytesMax));
+    this.#resolve(resultOf(this.#txn, reader, this.#resultBytesMax));
   }
 }
 
@@ -111,11 +112,23 @@ const capture = (resolve: (result: AnyTxnResult | PromiseLike<never>) => void): 
   capturedResolve = resolve;
 };
 
-function resultOf(txn: TxnCommand, reader: ResultReader, answerBytesMax: number): AnyTxnResult {
+function resultOf(txn: TxnCommand, reader: ResultReader, resultBytesMax: number): AnyTxnResult {
   const { succeeded, revision } = reader;
-  if (reader.cut)
-    throw answerTooLong(`the transaction was done at revision ${revision}, but what it read exceeds`, answerBytesMax);
-  return { succeeded, revision, results: resultsOf(succeeded ? txn.success : txn.failure, reader.answers()) };
+  const branch = succeeded ? txn.success : txn.failure;
+  if (!reader.cut) return { succeeded, revision, results: resultsOf(branch, reader.answers()) };
+  const hasWritten = mayWrite(branch);
+  const outcome = `the transaction took its ${succeeded ? "success" : "failure"} branch at revision ${revision}`;
+  throw answerTooLong(
+    `${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values that it read`,
+    resultBytesMax,
+    hasWritten,
+  );
+}
+
+function mayWrite(ops: readonly TxnCommandOp[]): boolean {
+  return ops.some((op) =>
+    op.kind === "txn" ? mayWrite(op.txn.success) || mayWrite(op.txn.failure) : op.kind !== "get" && op.kind !== "range",
+  );
 }
 
 function resultsOf(ops: readonly TxnCommandOp[], answers: TxnAnswerReader): readonly unknown[] {

@@ -69,15 +69,15 @@ export class LocalWrites {
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
       const valueBytes = ignoreValue === true ? NOTHING : toValue(value!);
-      const { answerBytesMax } = this.#context.settings;
+      const { resultBytesMax } = this.#context.calls;
       return this.#context.command(
         { signal, timeoutMs, explain: (error) => explained(error, key, lease) },
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
         (result) => {
           if (result.cut)
             throw answerTooLong(
-              `the key was written at revision ${result.revision}, but its previous value exceeds`,
-              answerBytesMax,
+              `the key was written at revision ${result.revision}, but the values that it replaced`,
+              resultBytesMax,
             );
           return putResult(result);
         },
@@ -95,7 +95,7 @@ export class LocalWrites {
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const interval = isKey(target) ? undefined : toInterval(target);
       const key = isKey(target) ? toKey(target) : undefined;
-      const { answerBytesMax } = this.#context.settings;
+      const { resultBytesMax } = this.#context.calls;
       const add = (batch: CommandBatch): void => {
         if (key !== undefined) batch.deleteKey(key, { prevKv });
         else batch.deleteRange(interval!, { prevKv });
@@ -105,10 +105,7 @@ export class LocalWrites {
       return this.#context.command({ signal, timeoutMs, explain }, add, (result) => {
         const { deleted, revision } = result;
         if (result.cut)
-          throw answerTooLong(
-            `${deleted} keys were deleted at revision ${revision}, but their previous values exceed`,
-            answerBytesMax,
-          );
+          throw answerTooLong(`${deleted} keys were deleted at revision ${revision}, but their previous values`, resultBytesMax);
         return { deleted, revision, prevKvs: result.prevKvs().map(createKeyValue) };
       });
     } catch (error) {

@@ -100,6 +100,7 @@ export class LocalEngine extends NodeClient implements Engine {
       clock,
       pendingCallsMax: settings.pendingCallsMax,
       requestBytesMax: settings.requestBytesMax,
+      userResultBytesMax: settings.answerBytesMax,
       firstCall: opened.firstCall === undefined ? undefined : opened.firstCall + 1,
       post: (messages) => {
         this.#heldLeases.onPost();

@@ -109,6 +109,13 @@ export const SESSION_LIFE_MS_MAX = 2_592_000_000;
  */
 export const ANSWER_BYTES_KEPT_MAX = 4_096;
 
+/** A write's result includes long values only within this many bytes (results/omitted-values.ts). */
+export const RESULT_INLINE_BYTES = 3_072;
+/** The most that the result of a command that is not wide needs besides (commands/wide-commands.ts). */
+export const NARROW_RESULT_BYTES = 4_096;
+/** A result of this length is never cut, however far behind its caller is. */
+export const RESULT_BYTES_GRANTED: number = RESULT_INLINE_BYTES + NARROW_RESULT_BYTES + 16;
+
 /** How much a remembered answer counts in addition to its bytes. */
 export const ANSWER_OVERHEAD_BYTES = 256;
 

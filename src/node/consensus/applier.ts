@@ -12,7 +12,7 @@ import { assertInvariant, EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import type { CopyLag } from "../stored/copy-lag.ts";
-import type { ReplicatedState, StateEntry } from "../context/replicated-state.ts";
+import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
 
 /** The records of one slice. They take about a millisecond. */
 const SLICE_RECORDS = 1_000;
@@ -37,6 +37,7 @@ export interface ApplierOptions {
   onTerm(term: number): void;
   /** Returns the call of this node that waits for the results of a batch, if there is one. */
   callOf(header: BatchHeader): CallId | undefined;
+  deliveryOf?(header: BatchHeader): ResultDelivery | undefined;
   onResults(header: BatchHeader, results: Uint8Array): void;
   onConfiguration(): void;
   /** The state has changed. */
@@ -204,7 +205,7 @@ export class Applier implements TurnPart {
       callers,
       featureLevel,
     };
-    this.#state.begin(asked, call);
+    this.#state.begin(asked, call, call === undefined ? undefined : this.#options.deliveryOf?.(header!));
     this.#current = { entry, wanted: call === undefined ? undefined : header };
   }
 

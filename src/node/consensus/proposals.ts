@@ -32,8 +32,10 @@ import type { Quota } from "../stored/quota.ts";
 import { decodeForwardAck, encodeForward } from "../frames/peer-frames.ts";
 import { FORWARDED_BYTES_MAX, ForwardedWrites } from "./forwarded-writes.ts";
 import { UrgentFirst } from "./urgent-first.ts";
+import { WideWrites } from "./wide-writes.ts";
+import type { ResultDelivery } from "../context/replicated-state.ts";
 
-interface Batch {
+interface Batch extends ResultDelivery {
   readonly call: CallId;
   readonly commands: number;
   readonly timeoutMs: number;
@@ -81,6 +83,8 @@ export interface ProposalsOptions {
    * nothing. Default: it never does.
    */
   isCopyBehind?(): boolean;
+  /** Returns whether the thread of a call has too many unread results. Default: it never has. */
+  isBehind?(call: CallId): boolean;
   /** Tells whether this node knows a leader. */
   isLed(): boolean;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
@@ -117,6 +121,7 @@ export class Proposals implements TurnPart, PendingCalls {
   readonly #options: ProposalsOptions;
   /** The sequences of the batches that wait to be proposed or forwarded. */
   readonly #waiting = new UrgentFirst<number>();
+  readonly #wide = new WideWrites();
   readonly #batches = new Map<number, Batch>();
   readonly #calls = new Map<CallId, number>();
   /** Holds the writes that other members have forwarded, while this node leads. */
@@ -179,7 +184,7 @@ export class Proposals implements TurnPart, PendingCalls {
    * that was held back.
    */
   deadline(): number {
-    return Math.min(this.#resendAt, this.#heldUntil);
+    return this.#wide.mayAdmit && this.#wide.hasHeldBack ? 0 : Math.min(this.#resendAt, this.#heldUntil);
   }
 
   add(
@@ -191,6 +196,8 @@ export class Proposals implements TurnPart, PendingCalls {
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
       readonly isOfAccounts?: boolean | undefined;
+      readonly isWide?: boolean | undefined;
+      readonly isRelayed?: boolean | undefined;
     },
     now: number,
   ): void {
@@ -226,9 +233,22 @@ export class Proposals implements TurnPart, PendingCalls {
       stamp: undefined,
       isAgain: false,
       isUrgent: call.isUrgent === true,
+      isWide: call.isWide === true,
+      isRelayed: call.isRelayed === true,
     });
     this.#calls.set(call.call, sequence);
-    this.#waiting.add(sequence, call.isUrgent === true);
+    const isHeldBack =
+      call.call >= 0 && call.isUrgent !== true && this.#wide.holdsBack(call.call, sequence, call.isWide === true);
+    if (!isHeldBack) this.#waiting.add(sequence, call.isUrgent === true);
+  }
+
+  /** Some batches wait until earlier wide ones have been applied. */
+  get hasHeldBack(): boolean {
+    return this.#wide.hasHeldBack;
+  }
+
+  deliveryOf(header: { readonly sequence: number }): ResultDelivery | undefined {
+    return this.#batches.get(header.sequence);
   }
 
   cancel(call: CallId): void {
@@ -329,6 +349,9 @@ export class Proposals implements TurnPart, PendingCalls {
 
   /** Passes on what waits: to Raft if this node leads, and otherwise to the leader. */
   poll(raft: Raft, now: number): void {
+    if (this.#wide.hasHeldBack)
+      for (const sequence of this.#wide.admit((call) => this.#options.isBehind?.(call) === true))
+        this.#waiting.add(sequence, false);
     const isHeld = this.#options.isHeld();
     this.#heldUntil = Number.POSITIVE_INFINITY;
     if (!isHeld && this.#waiting.length > 0 && this.#wantsSession && raft.leader !== undefined) {
@@ -529,6 +552,7 @@ export class Proposals implements TurnPart, PendingCalls {
     this.#unplace(batch);
     this.#batches.delete(sequence);
     this.#calls.delete(batch.call);
+    this.#wide.forget(batch.call, sequence);
     this.#pendingBytes -= batch.record.byteLength;
     if (batch.stamp !== undefined) this.#options.session!.settle(batch.stamp);
   }

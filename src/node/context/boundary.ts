@@ -49,6 +49,10 @@ export type ToNode =
       readonly isUrgent?: boolean | undefined;
       /** An administrator changes accounts. Such a batch keeps its place, but has reserved capacity. */
       readonly isOfAccounts?: boolean | undefined;
+      /** The batch has a wide command (core/kv/commands/wide-commands.ts). */
+      readonly isWide?: boolean | undefined;
+      /** The results go to a remote client, which reads their omitted values at its own pace. */
+      readonly isRelayed?: boolean | undefined;
     }
   | {
       readonly kind: "read";
@@ -57,6 +61,8 @@ export type ToNode =
       readonly count: number;
       /** The revision to read at. 0 means the present one. */
       readonly revision: number;
+      /** Reads the values that a write's result has omitted: for each key, the version with this modRevision. */
+      readonly modRevisions?: readonly number[] | undefined;
       readonly consistency: Consistency;
       readonly minRevision: number;
       /**

@@ -99,7 +99,7 @@ export interface ReplicatedState extends PendingCalls {
   readonly revision: number;
   readonly clockMs: number;
   /** Begins to apply an entry. `call` waits for its results. Without a call, none are made. */
-  begin(entry: StateEntry, call: CallId | undefined): void;
+  begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void;
   /**
    * Works on the entry, on up to this many records or commands. Returns true when the entry is
    * finished.
@@ -112,6 +112,8 @@ export interface ReplicatedState extends PendingCalls {
   results(): Uint8Array<ArrayBuffer>;
   /** Results of this size are on their way to the thread of a call. */
   onAnswered?(call: CallId, bytes: number): void;
+  /** Returns whether the thread of a call has too many unread results to be sent a long one. */
+  isBehind?(call: CallId): boolean;
   /**
    * Returns the reading of the lease clock at which something falls due next. An entry must then
    * carry that reading.
@@ -236,4 +238,10 @@ export interface OwnWrite {
   readonly timeoutMs: number;
   done(results: Uint8Array): void;
   failed(error: EngineError): void;
+}
+
+/** How the results of a batch are delivered. The call "write" explains both fields. */
+export interface ResultDelivery {
+  readonly isWide: boolean;
+  readonly isRelayed: boolean;
 }

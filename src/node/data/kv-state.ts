@@ -36,6 +36,7 @@ import { MachineRestoring, type NodeMachine } from "../stored/node-machine.ts";
 import { Ranges } from "./ranges.ts";
 import type {
   ReplicatedState,
+  ResultDelivery,
   StateBatch,
   StateHandlers,
   StateEntry,
@@ -51,6 +52,8 @@ import { AccountFollowers } from "./account-followers.ts";
 const CATCH_UP_MS_MAX = 30_000;
 
 const MAINTAIN_RECORDS = 1_000;
+/** Results are sent complete until this many bytes are unread. Beyond that, the caller reads their long values itself. */
+const PUSHED_VALUE_BYTES_MAX: number = 3 << 20;
 /**
  * The intervals of all watches may have this many bytes for each watch that is allowed, and at
  * least WATCHED_BYTES_MIN. Ordinary keys never reach this. The longest keys would otherwise use
@@ -94,6 +97,8 @@ export class KvState implements ReplicatedState {
   #earlyWatches: (ToNode & { readonly kind: "watch" })[] = [];
   /** The bytes of their intervals. */
   #earlyBytes = 0;
+  /** How many bytes of omitted values are added to the results of the current entry. */
+  #valueBytesMax = 0;
   #wallOffset = Number.NaN;
   /** Makes the error for those who want to read wrong data. Undefined while the data are right. */
   #refusal: ((mayHaveApplied: boolean) => EngineError) | undefined;
@@ -201,10 +206,13 @@ export class KvState implements ReplicatedState {
     return this.#machine.kv.clockMs;
   }
 
-  begin(entry: StateEntry, call: CallId | undefined): void {
+  begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void {
     const { kv } = this.#machine;
-    const isShort = call !== undefined && this.#ranges.unread.isFarBehind(call);
-    // Each command still has room for a short answer.
+    const { unread } = this.#ranges;
+    // Every command that is not wide still has space for its result. A wide one has waited for its turn.
+    const isShort = call !== undefined && delivery?.isWide !== true && unread.isFarBehind(call);
+    const isPulled = call === undefined || delivery?.isRelayed === true;
+    this.#valueBytesMax = isPulled ? 0 : PUSHED_VALUE_BYTES_MAX - (this.#answerBytesMax - unread.roomFor(call));
     kv.boundResults(isShort ? 0 : this.#answerBytesMax);
     kv.begin(entry, call !== undefined);
   }
@@ -214,11 +222,17 @@ export class KvState implements ReplicatedState {
   }
 
   results(): Uint8Array<ArrayBuffer> {
-    return this.#machine.kv.results();
+    return this.#machine.kv.results(this.#valueBytesMax);
   }
 
   onAnswered(call: CallId, bytes: number): void {
     this.#ranges.unread.sent(call, bytes);
+    const pin = this.#machine.kv.pinOmittedValues();
+    if (pin !== undefined) this.#ranges.keepValues(call, pin, this.#clock.now());
+  }
+
+  isBehind(call: CallId): boolean {
+    return this.#ranges.unread.isFarBehind(call);
   }
 
   nextDue(): number | undefined {

@@ -5,7 +5,7 @@
  * has decided before that the answer may be given now.
  */
 import { PINS_MAX } from "../../core/kv/table/pins.ts";
-import type { KvMachine } from "../../core/kv/machine/machine.ts";
+import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { isCut } from "../../core/kv/commands/range-request.ts";
 import { leftOutOf, type RangeReading, type ReadRefused } from "../../core/kv/reads/point-reads.ts";
@@ -33,6 +33,11 @@ type PointsCall = ToNode & { readonly kind: "read" };
 /** Where a thread has so little room left, points are answered as if it had this. */
 const POINTS_BYTES_MIN = 65_536;
 
+/** One read of omitted values ends behind this many bytes. */
+const VALUES_BYTES_MAX: number = 1 << 20;
+/** Further results get no pin. The older pins hold their history too, for as long as they last. */
+const VALUE_PINS_MAX = 4_096;
+
 interface Reading {
   readonly call: RangeCall | TxnCall | PointsCall;
   readonly deadline: number;
@@ -48,6 +53,8 @@ export class Ranges {
   /** The number of calls that callers may have pending bounds this list. */
   #queue: Reading[] = [];
   readonly #scans = new ScanPins();
+  /** The history that holds the omitted values of results, by the call of the write. */
+  readonly #values = new ScanPins();
   readonly #answerBytesMax: number;
   readonly #turnRecords: number;
   readonly #sliceRecords: number;
@@ -72,7 +79,17 @@ export class Ranges {
   }
 
   get pinned(): number {
-    return this.#scans.count;
+    return this.#scans.count + this.#values.count;
+  }
+
+  /** Holds a pin for the values that a write's results have omitted, until the call is cancelled. */
+  keepValues(call: CallId, pin: Pin, now: number): void {
+    if (this.#values.count >= VALUE_PINS_MAX) pin.release();
+    else
+      this.#expireAt = Math.min(
+        this.#expireAt,
+        this.#values.hold(call, () => pin, now),
+      );
   }
 
   /** When expire() will have something to do, as of the last look. */
@@ -122,7 +139,12 @@ export class Ranges {
   }
 
   #answer(call: PointsCall): void {
-    const { reads, count, revision } = call;
+    const { reads, count, revision, modRevisions } = call;
+    if (modRevisions !== undefined) {
+      const answers = this.#machine.readVersions(reads, modRevisions, VALUES_BYTES_MAX);
+      this.unread.sent(call.call, answers.length);
+      return this.#post({ kind: "read", call: call.call, answers });
+    }
     const bytesMax = revision === 0 ? Math.max(this.unread.roomFor(call.call), POINTS_BYTES_MIN) : this.#answerBytesMax;
     const answers =
       revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
@@ -183,7 +205,7 @@ export class Ranges {
 
   /** Gives up the scan that began first (held-history.ts). It ends with COMPACTED. */
   giveUpOldest(): boolean {
-    return this.#scans.releaseOldest();
+    return this.#scans.releaseOldest() || this.#values.releaseOldest();
   }
 
   /** Gives up the read, and the pin that it may have taken. */
@@ -191,6 +213,7 @@ export class Ranges {
     const at = this.#queue.findIndex((one) => one.call.call === call);
     if (at >= 0) this.#queue.splice(at, 1)[0]!.reading?.cancel();
     this.#scans.release(call);
+    this.#values.release(call);
   }
 
   /**
@@ -203,6 +226,7 @@ export class Ranges {
       one.reading = undefined;
     }
     this.#scans.releaseAll();
+    this.#values.releaseAll();
     this.#machine = machine;
   }
 
@@ -228,7 +252,7 @@ export class Ranges {
       );
       return false;
     });
-    this.#expireAt = Math.min(next, this.#scans.expire(now));
+    this.#expireAt = Math.min(next, this.#scans.expire(now), this.#values.expire(now));
     return this.#expireAt;
   }
 
@@ -240,6 +264,7 @@ export class Ranges {
       this.#fail(call.call, make(false));
     }
     this.#scans.releaseAll();
+    this.#values.releaseAll();
   }
 
   #fail(call: CallId, error: EngineError): void {

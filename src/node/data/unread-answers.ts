@@ -1,8 +1,8 @@
 /**
  * Counts the bytes of answers that each thread was sent and has not looked at. A request for a
  * large value is short. Without this bound, the answers could fill the memory if a thread is slower
- * than the node. Reads wait for room. Writes cannot wait, because all later entries would wait with
- * them. So their answers become short instead.
+ * than the node. Reads wait for room. Committed writes cannot wait, because all later entries would
+ * wait with them. So their results omit long values, and wide writes wait before they are proposed.
  */
 import { ownerOf } from "../context/call-ids.ts";
 import type { CallId } from "../context/boundary.ts";

@@ -46,6 +46,7 @@ export class Mailbox {
     const write = messages[0];
     if (messages.length !== 1 || write?.kind !== "write") return false;
     if (write.inSessions === true || write.isUrgent === true || write.isOfAccounts === true) return false;
+    if (write.isWide === true || write.isRelayed === true) return false;
     return this.#put(write.record, write.call, write.commands, write.timeoutMs);
   }
 
@@ -55,7 +56,20 @@ export class Mailbox {
     const commands = this.#numbers[2]!;
     const timeoutMs = this.#numbers[3]!;
     const record = this.#take();
-    return [{ kind: "write", call, record, commands, timeoutMs, inSessions: false, isUrgent: false, isOfAccounts: false }];
+    return [
+      {
+        kind: "write",
+        call,
+        record,
+        commands,
+        timeoutMs,
+        inSessions: false,
+        isUrgent: false,
+        isOfAccounts: false,
+        isWide: false,
+        isRelayed: false,
+      },
+    ];
   }
 
   /** Does the same as putWrite() for the answer to a write. */

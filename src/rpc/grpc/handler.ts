@@ -35,6 +35,8 @@ export interface CallContext {
   readonly peer: CallPeer;
   /** It is true if the call did not come over gRPC, but was translated from plain HTTP. */
   readonly isTranslated?: boolean;
+  /** The connection has a backlog of responses, so a long one should wait. */
+  readonly isCongested?: boolean;
   /** The size of the request as it has arrived, in bytes. A stream of requests has none. */
   readonly requestBytes?: number;
   /** Returns the first value of a header of the request, or undefined if there is none. */

@@ -31,6 +31,8 @@ import type { ServerSession } from "./server-session.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
+/** Far below the limit at which a connection's streams are reset. */
+const CONGESTED_BYTES: number = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
 /** A call of any kind. Handlers see it through the interface of their kind. */
@@ -417,6 +419,10 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   get peer(): CallPeer {
     return this.#session.peer;
+  }
+
+  get isCongested(): boolean {
+    return !this.#isSettled && this.#stream.connection.sender.queuedBytes > CONGESTED_BYTES;
   }
 
   get isCancelled(): boolean {

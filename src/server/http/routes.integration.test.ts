@@ -111,7 +111,11 @@ test("The gateway takes tokens from etcd's headers, and refuses as etcd does", S
 
 test("A body has a bound on its requests, and a WebSocket that waits for its token loses none", SOON, async (context) => {
   const { address } = await startWithUsers(context);
-  const flood = await fetch(`http://${address}/v3/watch`, { method: "POST", body: "{}".repeat(1_000_000) });
+  const flood = await fetch(`http://${address}/v3/watch`, {
+    method: "POST",
+    headers: { authorization: await tokenOf(address, "ann") },
+    body: "{}".repeat(1_000_000),
+  });
   assert.equal(flood.status, 400);
   assert.match(await flood.text(), /at most 1000 requests/);
   const socket = new WebSocket(`ws://${address}/v3/lease/keepalive`, ["Bearer", await tokenOf(address, "ann")]);

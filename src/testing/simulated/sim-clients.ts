@@ -4,6 +4,7 @@
  */
 import { AnswerRoom } from "../../api/answer-room.ts";
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
+import { WriteWindow } from "../../api/remote/write-window.ts";
 import { ServedStream } from "../../api/remote/served-stream.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { EngineError } from "../../errors.ts";
@@ -89,6 +90,8 @@ export class SimClients {
       engine: internalsOf(node.engine!)!,
       caller,
       room: new AnswerRoom(CALLS_BYTES_MAX),
+      // Small, so that writes have to wait for it.
+      writes: new WriteWindow(32_768, CALLS_BYTES_MAX),
       messageBytesMax: MESSAGE_BYTES_MAX,
       end: hangUp,
       send: (answer) => {

@@ -133,14 +133,21 @@ class QueuedUpdate {
       const compare = [{ key, modRevision: current?.modRevision ?? 0 }];
       const success = [{ put: key, value, lease, ttlMs, ignoreLease, prevKv }] as const;
       const { entered } = this.#queue;
-      const result = await this.#call((options) => client.txn({ compare, success, failure: [{ get: key }] }, options));
-      if (result.succeeded) {
+      const result = await this.#call((options) => client.txn({ compare, success, failure: [{ get: key }] }, options)).catch(
+        (error: unknown) => {
+          // The race was lost, and only the winner's value is missing.
+          if (EngineError.is(error, "OVERLOADED") && error.details.limit === "answerBytes" && !error.mayHaveApplied)
+            return undefined;
+          throw error;
+        },
+      );
+      if (result?.succeeded === true) {
         const parts = { ...placeAfter(current, result.revision), value, lease: ignoreLease ? current?.lease : lease };
         // Only the members know the id of the lease that a time to live has made.
         if (ttlMs === undefined) this.#queue.written = { kv: createKeyValueOf(key, parts), entered };
         return result.results[0];
       }
-      [current] = result.results;
+      current = result === undefined ? await this.#read(key) : result.results[0];
     }
   }
 

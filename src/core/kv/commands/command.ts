@@ -14,7 +14,7 @@
  * The limits that it checks are constants: members with different settings would end up with
  * different data.
  */
-import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
+import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
 import { ACCOUNTS_LEVEL, featureLevelOf } from "../../levels.ts";
 import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
@@ -168,6 +168,11 @@ function checkLeaseCommand(shape: Readonly<Shape>): RefusalCode | undefined {
   return op === OP_LEASE_GRANT && !isTtl(shape.ttlMs) ? "ttlMs" : undefined;
 }
 
+/** Returns whether a command other than a transaction is wide (wide-commands.ts). */
+export function isWideWrite({ op, flags, keyBytes }: Readonly<Shape>): boolean {
+  return (flags & FLAG_PREV_KV) !== 0 && (op === OP_DELETE_RANGE || keyBytes > NARROW_RESULT_BYTES);
+}
+
 /** The options of a put. `ttlMs` and `lease` exclude each other. */
 export interface PutCommandOptions {
   readonly ttlMs?: number | undefined;
@@ -197,6 +202,8 @@ const amountView = new DataView(amountBytes.buffer);
  * and is not added.
  */
 export class CommandBatch {
+  /** The last command is wide (wide-commands.ts), so no other should follow it. */
+  isWide = false;
   readonly #requestBytesMax: number;
   readonly #featureLevel: number;
   #capacityBytes: number;
@@ -273,6 +280,9 @@ export class CommandBatch {
     next.#view = new DataView(next.#buffer.buffer);
     next.#buffer.set(this.lastCommand(), BATCH_PREFIX_BYTES);
     Object.assign(next.#shape, this.#shape);
+    // Only the last command of a batch can be wide.
+    next.isWide = this.isWide;
+    this.isWide = false;
     this.removeLast();
     return next;
   }
@@ -312,9 +322,10 @@ export class CommandBatch {
     this.#append(OP_INCREMENT, 0, key, amountBytes, NOTHING, options.ttlMs, options.lease);
   }
 
-  /** Adds a transaction that packTxn() has packed. */
-  txn(packed: Uint8Array): void {
+  /** Adds a transaction that packTxn() has packed. `isWide` is the result of isWideTxn(). */
+  txn(packed: Uint8Array, isWide = false): void {
     this.#append(OP_TXN, 0, NOTHING, packed, NOTHING, undefined, undefined);
+    this.isWide ||= isWide;
   }
 
   changeAccounts(change: AccountChange): void {
@@ -390,6 +401,7 @@ export class CommandBatch {
     this.#buffer = NOTHING;
     this.#end = BATCH_PREFIX_BYTES;
     this.#commands = 0;
+    this.isWide = false;
     return record;
   }
 
@@ -458,6 +470,7 @@ export class CommandBatch {
     copyBytes(expected, buffer, at + key.length + value.length);
     this.#end += length;
     this.#commands++;
+    this.isWide ||= isWideWrite(shape);
   }
 
   #reserve(bytes: number): void {

@@ -13,7 +13,7 @@
  * result. Applying may pause inside a command after any number of records. Readers see only whole
  * revisions.
  */
-import { CLIENTS_LEVEL } from "../../levels.ts";
+import { CLIENTS_LEVEL, OMITTED_VALUES_LEVEL } from "../../levels.ts";
 import { CLIENT_SESSION_PLACE, CLIENT_SESSIONS_SHARE, EXPIRED_KEYS_MAX } from "../limits.ts";
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
@@ -59,11 +59,12 @@ import { Pins, type Pin } from "../table/pins.ts";
 import { RangeReading, type RangeBasis, type RangeReadingOptions } from "../reads/range.ts";
 import { ANSWER_ABSENT, ANSWER_FOUND, ANSWER_LEFT_OUT, READS_MAX, ReadReader, type ReadRefused } from "../reads/point-reads.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
+import { withAllValues } from "../results/omitted-values.ts";
 import { ResultWriter } from "../results/result.ts";
 import { RevisionedData } from "../state/state.ts";
 import { SessionApplying } from "./session-checks.ts";
 import type { SnapshotBasis } from "../state/snapshot-basis.ts";
-import type { Table, TableCursor } from "../table/table.ts";
+import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 import { checkTxn } from "../commands/txn-check.ts";
 import { readTxn, TxnReader } from "../commands/txn-codec.ts";
 import { TxnReading } from "./txn-reading.ts";
@@ -344,7 +345,7 @@ export class KvMachine {
     this.#entry = entry;
     this.#wantAll = wantResults;
     this.#wantResults = wantResults;
-    this.#resultWriter.clear();
+    this.#resultWriter.clear(entry.featureLevel >= OMITTED_VALUES_LEVEL);
     this.#clock = Math.max(this.#clock, entry.clockMs);
     this.#revisionBefore = this.#currentRevision;
     this.#commandsDone = 0;
@@ -398,10 +399,37 @@ export class KvMachine {
 
   /**
    * Returns the results of the entry that was just finished, if they were wanted. It can be called
-   * once.
+   * once. Omitted values are added if they have at most `valueBytesMax` bytes together.
    */
-  results(): Uint8Array<ArrayBuffer> {
-    return this.#resultWriter.take();
+  results(valueBytesMax: number = ANSWER_BYTES_MAX): Uint8Array<ArrayBuffer> {
+    const writer = this.#resultWriter;
+    const results = writer.take();
+    if (!writer.omitsValues) return results;
+    const complete = withAllValues(results, valueBytesMax, ({ key, modRevision }) => {
+      const ref = this.#recordAt(key, modRevision);
+      return ref === 0 ? undefined : this.table.value(ref);
+    });
+    writer.omitsValues = complete === undefined;
+    return complete ?? results;
+  }
+
+  /** If the results that were just returned lack values, pins the history that has them. */
+  pinOmittedValues(): Pin | undefined {
+    return this.#resultWriter.omitsValues ? this.pin(Math.max(this.#freed, this.#revisionBefore)) : undefined;
+  }
+
+  /**
+   * Answers packed point reads with the record that each key got at its entry of `modRevisions`. Compacted
+   * records are found while they are in memory, and are absent afterwards.
+   */
+  readVersions(reads: Uint8Array, modRevisions: readonly number[], bytesMax: number): Uint8Array<ArrayBuffer> {
+    return this.#answer(reads, modRevisions.length, { revision: this.#currentRevision, bytesMax, modRevisions });
+  }
+
+  #recordAt(key: Uint8Array, modRevision: number): RecordRef {
+    const newest = modRevision > this.#currentRevision ? 0 : this.table.find(key);
+    const ref = newest === 0 ? 0 : this.table.asOf(newest, modRevision);
+    return ref !== 0 && this.table.revision(ref) === modRevision ? ref : 0;
   }
 
   /**
@@ -600,6 +628,7 @@ export class KvMachine {
     let fault = commands.next();
     if (fault === "end") return false;
     const command = this.#commandsDone++;
+    if (this.#commandsDone === entry.count) this.#resultWriter.beginLastCommand();
     this.#caller = this.#callers.next();
     this.#revisionBeforeCommand = this.#currentRevision;
     if (this.#caller !== undefined && entry.session !== undefined && this.#isForeign(entry.session)) fault ??= "sessionGone";
@@ -812,6 +841,7 @@ export class KvMachine {
       keptBytesMax: KEPT_BYTES_MAX - this.#keptBytes,
       answers: this.#wantResults ? resultWriter.beginTxn() : undefined,
       answersEnd: resultWriter.bytesMax,
+      inlineEnd: resultWriter.inlineEnd,
       isNewest: undefined,
     };
     this.#txn = new TxnRun(ground, txn, data.tallies.isActive ? new TxnGrowth(data, accountOf(this.#caller)) : undefined);
@@ -825,7 +855,7 @@ export class KvMachine {
     this.#currentRevision = run.revision;
     if (!this.#wantResults) return budget;
     if (run.refusal === undefined) {
-      this.#resultWriter.endTxn(this.#currentRevision, run.succeeded, run.cut);
+      this.#resultWriter.endTxn(this.#currentRevision, run.succeeded, run.cut, run.omitsValues);
     } else {
       const { code, lease, max, excess } = run.refusal;
       this.#resultWriter.abandonTxn();
@@ -1000,17 +1030,22 @@ export class KvMachine {
   #answer(
     reads: Uint8Array,
     count: number,
-    options: { readonly revision: number; readonly bytesMax: number },
+    options: { readonly revision: number; readonly bytesMax: number; readonly modRevisions?: readonly number[] },
   ): Uint8Array<ArrayBuffer> {
     const { table } = this;
-    const { revision, bytesMax } = options;
+    const { revision, bytesMax, modRevisions } = options;
     const writer = this.#answerWriter;
     writer.f64(revision);
     const reader = new ReadReader(reads);
     for (let left = Math.min(count, READS_MAX); left > 0; left--) {
       const key = reader.next();
       const newest = key === undefined || key.length === 0 ? 0 : table.find(key);
-      const ref = newest === 0 ? 0 : table.asOf(newest, revision);
+      const ref =
+        newest === 0
+          ? 0
+          : modRevisions === undefined
+            ? table.asOf(newest, revision)
+            : this.#recordAt(key!, modRevisions[count - left]!);
       if (ref === 0 || table.version(ref) === 0) {
         writer.u8(ANSWER_ABSENT);
       } else if (writer.length >= bytesMax) {

@@ -1,6 +1,7 @@
 import { readFounding, readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { OMITTED_VALUES_LEVEL } from "../../levels.ts";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
 import { COMMAND_BYTES_MAX, ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
@@ -25,12 +26,21 @@ interface Id {
  * other nobody does.
  */
 class Pair {
+  featureLevel = 1;
   asked: KvMachine = new KvMachine({ table: createSimpleTable() });
   silent: KvMachine = new KvMachine({ table: createSimpleTable() });
 
   apply({ record, count, session }: Numbered, clockMs = 0): ResultReader {
     const commands = record.subarray(BATCH_PREFIX_BYTES);
-    const entry = { index: this.asked.appliedIndex + 1, term: 1, clockMs, featureLevel: 1, commands, count, session };
+    const entry = {
+      index: this.asked.appliedIndex + 1,
+      term: 1,
+      clockMs,
+      featureLevel: this.featureLevel,
+      commands,
+      count,
+      session,
+    };
     for (const machine of [this.asked, this.silent]) {
       machine.begin(entry, machine === this.asked);
       while (!machine.step(1));
@@ -286,6 +296,39 @@ test("only the revision of an answer is remembered if the answer is too long", (
   assert.equal(refusalOf(pair.once(id, 2, (batch) => increment(batch, "2"))), "answerNotKept");
 });
 
+test("from level 2 on, a long value is repeated from history, and only the outcome once that is compacted", () => {
+  const pair = new Pair();
+  pair.featureLevel = OMITTED_VALUES_LEVEL;
+  const id = pair.open();
+  const longest = "x".repeat(ANSWER_BYTES_KEPT_MAX);
+  pair.once(id, 1, (batch) => batch.put(bytesOf("a"), bytesOf(longest)));
+  assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
+  const again = pair.once(id, 2, (batch) => increment(batch, "2"));
+  assert.deepEqual([again.revision, textOf(again.prevKv()!.value), again.prevKv()!.version], [3, longest, 1]);
+  pair.restore();
+  pair.swap();
+  assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
+  pair.run((batch) => batch.freeHistory(3));
+  while (!pair.asked.maintain(1_000));
+  const late = pair.once(id, 2, (batch) => increment(batch, "2"));
+  assert.deepEqual([late.revision, late.cut, late.prevKv()], [3, true, undefined]);
+});
+
+test("only the outcome of a result is remembered if it has too many keys", () => {
+  const pair = new Pair();
+  pair.featureLevel = OMITTED_VALUES_LEVEL;
+  const id = pair.open();
+  const keys = Array.from({ length: 100 }, (_, at) => bytesOf(`key ${at}`));
+  for (const key of keys) pair.run((batch) => batch.put(key, key));
+  const reading = packTxn({ compare: [], success: keys.map((key) => ({ kind: "get", key })), failure: [] }).slice();
+  const deleteAll = (batch: CommandBatch): void => batch.deleteRange({ start: bytesOf("k"), end: undefined }, { prevKv: true });
+  assert.equal(pair.once(id, 1, (batch) => batch.txn(reading)).cut, false);
+  assert.equal(pair.once(id, 2, deleteAll).prevKvs().length, 100);
+  const again = pair.once(id, 1, (batch) => batch.txn(reading));
+  assert.deepEqual([again.cut, again.succeeded], [true, true]);
+  assert.deepEqual(pair.once(id, 2, deleteAll).refusal, { code: "answerNotKept", max: 102, lease: undefined });
+});
+
 test("a session remembers the same answers on a member whose results have no more room", () => {
   const pair = new Pair();
   const id = pair.open(1_024);
@@ -303,7 +346,7 @@ test("a session remembers the same answers on a member whose results have no mor
   );
   assert(results.next() && !results.cut, "the first result fits, but takes nearly all the room");
   assert(results.next() && results.prevKv()!.value.length === 4_000);
-  assert.equal(refusalOf(pair.once(id, 1, (batch) => batch.txn(reading))), "answerNotKept");
+  assert.equal(pair.once(id, 1, (batch) => batch.txn(reading)).cut, true);
   assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 4_000);
 });
 

@@ -5,7 +5,7 @@
  */
 import { FLAG_RESULT_CUT, RESULT_HEADER_BYTES, type ResultWriter } from "../results/result.ts";
 import type { BatchSession } from "../../batch.ts";
-import { OP_SESSION_CLOSE, OP_SESSION_OPEN, type CommandReader } from "../commands/command.ts";
+import { OP_SESSION_CLOSE, OP_SESSION_OPEN, OP_TXN, type CommandReader } from "../commands/command.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
 import {
@@ -114,7 +114,10 @@ export class SessionApplying {
 
   #repeat(table: SessionTable): void {
     const { answeredOp: op, answeredRefusal: refusal, answeredFlags: flags, answeredRevision: revision, answeredBytes } = table;
-    if (refusal === 0 && (flags & KEPT_NOT) !== 0) this.#results.refuse(op, revision, "answerNotKept", undefined, revision);
+    const isLost = refusal === 0 && (flags & KEPT_NOT) !== 0;
+    // The caller of a transaction must still learn which branch was taken, and so whether it has written.
+    if (isLost && op === OP_TXN) this.#results.repeat(op, 0, (flags & ENDED_FLAGS) | FLAG_RESULT_CUT, revision, NO_BODY);
+    else if (isLost) this.#results.refuse(op, revision, "answerNotKept", undefined, revision);
     else
       this.#results.repeat(
         op,

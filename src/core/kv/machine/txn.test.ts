@@ -454,10 +454,11 @@ test("answers above the bound of a result are left out and the result says so, b
       (this as unknown as { resultWriter: ResultWriter }).resultWriter = new opened.ResultWriter(400);
     }
   }
-  for (const op of [range("", undefined), get("a"), drop("a", true), dropRange("", "z", true)]) {
+  // Each command is granted 7 KiB, whatever the limit is, and only keys cannot be omitted.
+  const long = "a".repeat(8_000);
+  for (const op of [range("", undefined), get(long), drop(long, true), dropRange("", "z", true)]) {
     const machine = new SmallResults();
-    // Each command has room for 4 KiB, whatever the bound is.
-    run(machine, { success: [put("a", "x".repeat(5_000))] });
+    run(machine, { success: [put(long, "x")] });
     const result = run(machine, { success: [put("zz", "1"), op, get("zz")] });
     assert.deepEqual([result.cut, result.succeeded, result.revision], [true, true, 3]);
     assert.equal(machine.table.version(machine.table.find(bytesOf("zz"))), 1);

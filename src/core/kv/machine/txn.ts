@@ -16,7 +16,7 @@ import { dueAfter, LEASE_OF_PUT } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import type { Caller } from "../accounts/caller.ts";
 import { quotaOf, type UserQuota } from "../accounts/user-quota.ts";
-import { writeKv } from "../table/packed-kv.ts";
+import { isOmitted, writeResultKv } from "../table/packed-kv.ts";
 import type { Pins } from "../table/pins.ts";
 import { RangeReading } from "../reads/range.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
@@ -63,6 +63,8 @@ export interface TxnGround {
    */
   readonly answers: ByteWriter | undefined;
   readonly answersEnd: number;
+  /** Long values that would end behind this offset are omitted. Default: none is. */
+  readonly inlineEnd?: number | undefined;
   /**
    * For a transaction that reads while others write: tells whether the table holds nothing newer
    * than `revision` at this moment. It is undefined if nobody else writes.
@@ -117,6 +119,7 @@ export class TxnRun {
   changed = false;
   /** It is true if the answers are longer than allowed. All of them are then left out. */
   cut = false;
+  omitsValues = false;
   /** The bytes of values that the puts have kept. */
   keptBytes = 0;
   readonly #ground: TxnGround;
@@ -519,7 +522,8 @@ export class TxnRun {
     const newest = revision === this.revision && (ground.isNewest === undefined || ground.isNewest());
     const basis = { table, revision, newest, pin: ground.pins.holdAnyway(revision) };
     const answerBytesMax = Math.max(0, ground.answersEnd - answers.length);
-    this.#reading = new RangeReading(basis, table, request, { answerBytesMax, isAlone: this.#holdsUpOthers });
+    const inlineBytesMax = ground.inlineEnd === undefined ? undefined : ground.inlineEnd - answers.length;
+    this.#reading = new RangeReading(basis, table, request, { answerBytesMax, inlineBytesMax, isAlone: this.#holdsUpOthers });
   }
 
   #readRange(reading: RangeReading, budget: number): number {
@@ -531,6 +535,7 @@ export class TxnRun {
       return 0;
     }
     this.#openAnswer(KIND_RANGE);
+    this.omitsValues ||= reading.omitsValues;
     this.#answers!.raw(result.kvs);
     this.#previous = result.returned;
     this.#closeAnswer(result.more ? ANSWER_MORE : 0, result.count);
@@ -549,9 +554,12 @@ export class TxnRun {
     const ground = this.#ground;
     if (answers === undefined || this.cut) return;
     const { table } = ground.data;
-    if (answers.length + table.valueBytes(ref) > ground.answersEnd) return this.#cutAnswers();
-    writeKv(answers, table, ref, false);
-    this.#cost += table.valueBytes(ref) >>> COPIED_BYTES_A_RECORD_LOG2;
+    const omitsValue = ground.inlineEnd !== undefined && isOmitted(answers, table, ref, ground.inlineEnd);
+    const valueBytes = omitsValue ? 0 : table.valueBytes(ref);
+    if (answers.length + valueBytes > ground.answersEnd) return this.#cutAnswers();
+    writeResultKv(answers, table, ref, omitsValue);
+    this.omitsValues ||= omitsValue;
+    this.#cost += valueBytes >>> COPIED_BYTES_A_RECORD_LOG2;
     this.#previous++;
   }
 

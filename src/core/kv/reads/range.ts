@@ -10,7 +10,7 @@
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
-import { writeKv } from "../table/packed-kv.ts";
+import { isOmitted, writeKv, writeResultKv } from "../table/packed-kv.ts";
 import type { Pin } from "../table/pins.ts";
 import { ANSWER_BYTES_MAX } from "../limits.ts";
 import type { RangeAnswer, ReadRefused } from "./point-reads.ts";
@@ -39,6 +39,8 @@ export interface RangeReadingOptions {
    * ANSWER_BYTES_MAX.
    */
   readonly answerBytesMax?: number | undefined;
+  /** For the result of a write: long values that would end behind this many bytes are omitted. */
+  readonly inlineBytesMax?: number | undefined;
   /**
    * It is true if nothing is written until the range is read to its end. Deleted keys are then
    * skipped faster.
@@ -68,6 +70,8 @@ type RangePhase = "walk" | "sort" | "pack" | "done";
  * cancel().
  */
 export class RangeReading {
+  omitsValues = false;
+  readonly #inlineBytesMax: number | undefined;
   readonly #request: RangeRequest;
   readonly #table: Table;
   readonly #revision: number;
@@ -95,6 +99,7 @@ export class RangeReading {
   constructor(basis: RangeBasis | ReadRefused, table: Table, request: RangeRequest, options: RangeReadingOptions) {
     this.#request = request;
     this.#bytesMax = Math.min(options.bytesMax ?? options.answerBytesMax ?? ANSWER_BYTES_MAX, ANSWER_BYTES_MAX);
+    this.#inlineBytesMax = request.keysOnly ? undefined : options.inlineBytesMax;
     this.#page = options.bytesMax !== undefined;
     this.#table = table;
     this.#revision = basis.revision;
@@ -211,7 +216,10 @@ export class RangeReading {
       return 0;
     }
     const before = this.#writer.length;
-    writeKv(this.#writer, this.#table, ref, this.#request.keysOnly);
+    if (this.#inlineBytesMax !== undefined && isOmitted(this.#writer, this.#table, ref, this.#inlineBytesMax)) {
+      writeResultKv(this.#writer, this.#table, ref, true);
+      this.omitsValues = true;
+    } else writeKv(this.#writer, this.#table, ref, this.#request.keysOnly);
     this.#returned++;
     return (this.#writer.length - before) >>> COPIED_BYTES_A_RECORD_LOG2;
   }

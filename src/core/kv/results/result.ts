@@ -23,7 +23,7 @@
  * their end, there are fewer results than commands, and the commands without a result were not
  * applied.
  */
-import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
+import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX, RESULT_BYTES_GRANTED, RESULT_INLINE_BYTES } from "../limits.ts";
 import { isLimitRefusal, limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
 import { ByteWriter, bytesOfMapKey } from "../../bytes.ts";
 import {
@@ -39,7 +39,7 @@ import {
 } from "../commands/command.ts";
 import { shortageOf, type NoSpace } from "../commands/no-space.ts";
 import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
-import { decodeKv, writeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
+import { decodeKv, isOmitted, writeResultKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 import { TxnAnswerReader } from "./txn-result.ts";
 import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
@@ -53,11 +53,13 @@ export const RESULT_HEADER_BYTES = 16;
  * ones.
  */
 const FLAG_RESULT_PREV_KV = 1;
-const FLAG_SUCCEEDED = 2;
+export const FLAG_SUCCEEDED = 2;
 /**
  * Set if the answer would have been longer than allowed. The key-values in it are then left out.
  */
 export const FLAG_RESULT_CUT = 4;
+/** Set if some key-values lack their values (omitted-values.ts). */
+export const FLAG_RESULT_OMITS = 8;
 
 /** A ByteWriter may begin with this much room, so such a buffer is not worth a copy. */
 const SPARE_BYTES_MAX = 65_536;
@@ -68,6 +70,12 @@ export class ResultWriter {
   #start = 0;
   #kvs = 0;
   #cut = false;
+  #omits = false;
+  #mayOmit = false;
+  /** The results before the last command, which do not count against its limit. */
+  #earlierBytes = 0;
+  /** Some result since clear() lacks values. */
+  omitsValues = false;
   /**
    * The length at which the results of an entry must end. Beyond it, long parts are left out. See
    * beginAnswer() for an exception.
@@ -98,8 +106,18 @@ export class ResultWriter {
   beginAnswer(isWanted: boolean, isPlain: boolean): void {
     this.#start = this.#writer.length;
     if (isPlain) return;
-    const least = this.#writer.length + RESULT_HEADER_BYTES + ANSWER_BYTES_KEPT_MAX;
-    this.bytesMax = isWanted ? Math.max(this.#allBytesMax, least) : least;
+    const least = this.#start + RESULT_HEADER_BYTES + (isWanted && this.#mayOmit ? RESULT_BYTES_GRANTED : ANSWER_BYTES_KEPT_MAX);
+    this.bytesMax = isWanted ? Math.max(this.#earlierBytes + this.#allBytesMax, least) : least;
+  }
+
+  /** Gives the last command of an entry the whole limit for itself. A wide command is always the last. */
+  beginLastCommand(): void {
+    if (this.#mayOmit) this.#earlierBytes = this.#writer.length;
+  }
+
+  /** The offset behind which the current result omits long values, or undefined if it omits none. */
+  get inlineEnd(): number | undefined {
+    return this.#mayOmit ? this.#start + RESULT_INLINE_BYTES : undefined;
   }
 
   /** The length of the result that beginAnswer() has begun, or 0 if nothing was written. */
@@ -211,11 +229,13 @@ export class ResultWriter {
   }
 
   addPrevious(table: Table, before: RecordRef): void {
-    if (this.#cut || this.#writer.length + table.value(before).length > this.bytesMax) {
+    const omitsValue = this.#mayOmit && isOmitted(this.#writer, table, before, this.inlineEnd!);
+    if (this.#cut || this.#writer.length + (omitsValue ? 0 : table.valueBytes(before)) > this.bytesMax) {
       this.#cut = true;
       return;
     }
-    writeKv(this.#writer, table, before, false);
+    writeResultKv(this.#writer, table, before, omitsValue);
+    this.#omits ||= omitsValue;
     this.#kvs++;
   }
 
@@ -232,8 +252,9 @@ export class ResultWriter {
    * Ends the result of a transaction. `cut` means that the answers were longer than allowed and
    * are left out.
    */
-  endTxn(revision: number, succeeded: boolean, cut: boolean): void {
+  endTxn(revision: number, succeeded: boolean, cut: boolean, omitsValues = false): void {
     this.#cut = cut;
+    this.#omits = omitsValues;
     this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
   }
 
@@ -279,8 +300,11 @@ export class ResultWriter {
     return results.buffer.byteLength > 2 * results.length + SPARE_BYTES_MAX ? results.slice() : results;
   }
 
-  /** Removes results that nobody has taken. */
-  clear(): void {
+  /** Removes results that nobody has taken. With `mayOmit`, the next ones omit long values. */
+  clear(mayOmit = false): void {
+    this.#mayOmit = mayOmit;
+    this.#earlierBytes = 0;
+    this.omitsValues = false;
     this.#writer.length = 0;
     this.bytesMax = this.#allBytesMax;
   }
@@ -289,6 +313,7 @@ export class ResultWriter {
     this.#start = this.#writer.length;
     this.#kvs = 0;
     this.#cut = false;
+    this.#omits = false;
     this.#writer.reserve(RESULT_HEADER_BYTES + 16);
     this.#writer.length += RESULT_HEADER_BYTES;
     this.#writer.setU32(this.#start + 4, refusal | (op << 8));
@@ -296,7 +321,9 @@ export class ResultWriter {
 
   #close(revision: number, flags: number): void {
     this.#writer.setU32(this.#start, this.#writer.length - this.#start);
-    this.#writer.setU8(this.#start + 6, flags | (this.#cut ? FLAG_RESULT_CUT : 0));
+    const all = flags | (this.#cut ? FLAG_RESULT_CUT : this.#omits ? FLAG_RESULT_OMITS : 0);
+    if ((all & FLAG_RESULT_OMITS) !== 0) this.omitsValues = true;
+    this.#writer.setU8(this.#start + 6, all);
     this.#writer.setF64(this.#start + 8, revision);
   }
 }
@@ -319,9 +346,12 @@ export class ResultReader {
    * allowed and are left out.
    */
   cut = false;
+  /** Values must be added before the result can be used (omitted-values.ts). */
+  omitsValues = false;
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
   #at = 0;
+  #startAt = 0;
   #kvsAt = 0;
   #kvs = 0;
 
@@ -344,6 +374,8 @@ export class ResultReader {
     this.revision = view.getFloat64(at + 8, true);
     this.succeeded = (flags & FLAG_SUCCEEDED) !== 0;
     this.cut = (flags & FLAG_RESULT_CUT) !== 0;
+    this.omitsValues = (flags & FLAG_RESULT_OMITS) !== 0;
+    this.#startAt = at;
     this.#kvsAt = at + RESULT_HEADER_BYTES;
     this.#kvs = (flags & FLAG_RESULT_PREV_KV) === 0 ? 0 : 1;
     this.deleted = 0;
@@ -373,6 +405,11 @@ export class ResultReader {
       this.#kvsAt += 12;
     }
     return true;
+  }
+
+  /** Returns a view of the current result. */
+  bytes(): Uint8Array {
+    return this.#bytes.subarray(this.#startAt, this.#at);
   }
 
   /** Returns the answers of a transaction that was applied and whose answers were not cut. */

@@ -5,7 +5,7 @@
  *   | u32 lease, high word | u32 lease, low word | u32 keyBytes | u32 valueBytes | key | value
  *
  * In a deletion, createRevision and version are 0, and modRevision is the revision of the
- * deletion.
+ * deletion. In the result of a write, a negative version marks a value that was omitted.
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "./lease-id.ts";
@@ -31,6 +31,22 @@ export function writeKv(writer: ByteWriter, table: Table, ref: RecordRef, keysOn
   writer.reserve(bytes);
   packKv(writer.view, writer.length, table, ref, keysOnly);
   writer.length += bytes;
+}
+
+/** A value of at most this length is never omitted, because it is about as long as the reference to it. */
+export const VALUE_INLINE_BYTES = 64;
+
+/** Returns whether a result omits the value, because it is long and would end behind `inlineEnd`. */
+export function isOmitted(writer: ByteWriter, table: Table, ref: RecordRef, inlineEnd: number): boolean {
+  const valueBytes = table.valueBytes(ref);
+  return valueBytes > VALUE_INLINE_BYTES && writer.length + KV_HEADER_BYTES + table.keyBytes(ref) + valueBytes > inlineEnd;
+}
+
+/** Packs a record for the result of a write (results/omitted-values.ts). */
+export function writeResultKv(writer: ByteWriter, table: Table, ref: RecordRef, omitsValue: boolean): void {
+  const at = writer.length;
+  writeKv(writer, table, ref, omitsValue);
+  if (omitsValue) writer.setF64(at + 16, -table.version(ref));
 }
 
 /** Packs a key-value that is in no table. Its lease has all 16 digits. */

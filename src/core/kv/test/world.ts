@@ -227,6 +227,10 @@ export class World {
         );
         continue;
       }
+      if (reader.cut) {
+        assert.deepEqual([result.refusal, revision, succeeded], [undefined, result.revision, result.succeeded], "a cut result");
+        continue;
+      }
       const answers = reader.op === OP_TXN && refusal === undefined ? answersOf(reader, plain) : [];
       const renewed = Array.from({ length: reader.renewals }, (_, at) => reader.renewedTtlMs(at));
       assert.deepEqual(

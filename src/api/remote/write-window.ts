@@ -1,0 +1,65 @@
+/**
+ * Backpressure for the writes of connect(). A write reserves memory for its results before it is passed
+ * to the node, and waits in its stream while there is none. So no result has to be dropped afterwards.
+ */
+import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
+import { CommandReader, FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command.ts";
+import { RESULT_BYTES_GRANTED } from "../../core/kv/limits.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
+
+/** All streams of a server thread share one window, and get it in order of arrival. */
+export class WriteWindow {
+  readonly waitingBytesMax: number;
+  readonly #resultBytesMax: number;
+  /** Each stream that waits has one function here. */
+  readonly #waiting = new Set<() => void>();
+  #resultBytes = 0;
+  /** The bytes of the writes that wait. The streams count them. */
+  waitingBytes = 0;
+
+  constructor(resultBytesMax: number, waitingBytesMax: number) {
+    this.#resultBytesMax = resultBytesMax;
+    this.waitingBytesMax = waitingBytesMax;
+  }
+
+  /** Reserves the bytes, or returns false and calls `retry` later. A write that has the window to itself always fits. */
+  reserve(bytes: number, retry: () => void): boolean {
+    if (bytes === 0) return true;
+    const [first = retry] = this.#waiting;
+    if (first !== retry || (this.#resultBytes > 0 && this.#resultBytes + bytes > this.#resultBytesMax)) {
+      this.#waiting.add(retry);
+      return false;
+    }
+    this.#waiting.delete(retry);
+    this.#resultBytes += bytes;
+    return true;
+  }
+
+  /** Waiting streams are woken in a microtask, so that none is reentered. */
+  release(bytes: number): void {
+    this.#resultBytes -= bytes;
+    if (this.#waiting.size > 0) queueMicrotask(() => this.#wake());
+  }
+
+  /** Removes a stream that no longer waits for the window. */
+  leave(retry: () => void): void {
+    if (this.#waiting.delete(retry)) this.release(0);
+  }
+
+  #wake(): void {
+    for (const retry of this.#waiting) {
+      const before = this.#resultBytes;
+      retry();
+      if (this.#resultBytes === before && this.#waiting.has(retry)) return;
+    }
+  }
+}
+
+/** Returns the memory that the results of a batch may need. Those of plain writes are shorter than their commands. */
+export function resultBytesOf(record: Uint8Array): number {
+  const reader = new CommandReader();
+  reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
+  let bytes = 0;
+  while (reader.next() !== "end") if (reader.op === OP_TXN || (reader.flags & FLAG_PREV_KV) !== 0) bytes += RESULT_BYTES_GRANTED;
+  return bytes;
+}

@@ -1,0 +1,50 @@
+/**
+ * A command is wide if its result can be long even without its values, typically because it returns a
+ * range of keys. Wide commands end their batch, and a node admits only a few at a time (node/consensus/proposals.ts).
+ */
+import { NARROW_RESULT_BYTES } from "../limits.ts";
+import { KV_HEADER_BYTES, VALUE_INLINE_BYTES } from "../table/packed-kv.ts";
+import { isOneKey, type TxnCommand, type TxnCommandOp } from "./txn-command.ts";
+
+/** The headers of an operation's result and of a key-value, and a value that is never omitted. */
+const OP_BYTES = 24;
+const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
+/** The keys of a range are assumed to be at most this much longer than its start. */
+const KEY_SUFFIX_BYTES = 128;
+
+export function isWideTxn(txn: TxnCommand): boolean {
+  return bytesOfTxn(txn) > NARROW_RESULT_BYTES;
+}
+
+function bytesOfTxn({ success, failure }: TxnCommand): number {
+  return Math.max(bytesOfOps(success), bytesOfOps(failure));
+}
+
+function bytesOfOps(ops: readonly TxnCommandOp[]): number {
+  let bytes = 0;
+  for (const op of ops) bytes += OP_BYTES + bytesOfKvs(op);
+  return bytes;
+}
+
+function bytesOfKvs(op: TxnCommandOp): number {
+  switch (op.kind) {
+    case "increment":
+      return 0;
+    case "get":
+      return KV_BYTES + op.key.length;
+    case "put":
+      return op.prevKv ? KV_BYTES + op.key.length : 0;
+    case "delete":
+      return !op.prevKv ? 0 : isOneKey(op.where) ? KV_BYTES + op.where.length : Number.POSITIVE_INFINITY;
+    case "txn":
+      return bytesOfTxn(op.txn);
+    case "range": {
+      const { interval, limit, countOnly } = op.request;
+      const { start, end } = interval;
+      if (countOnly) return 0;
+      if (end?.length === start.length + 1 && end[start.length] === 0 && start.every((byte, at) => byte === end[at]))
+        return KV_BYTES + start.length;
+      return limit === 0 ? Number.POSITIVE_INFINITY : limit * (KV_BYTES + start.length + KEY_SUFFIX_BYTES);
+    }
+  }
+}

@@ -1,0 +1,108 @@
+/**
+ * The size of a write's result is unknown until the write is applied, and then it is too late to reject
+ * it. So results omit long values (table/packed-kv.ts) and stay small. A key and its modRevision identify
+ * a value in the MVCC history of every member, so the values are added later, as fast as the caller
+ * consumes them. That also works for a result that a session repeats.
+ */
+import { ByteWriter } from "../../bytes.ts";
+import { OP_PUT, OP_TXN } from "../commands/command.ts";
+import { KIND_TXN } from "../commands/txn-codec.ts";
+import { decodeKv, writeUnpackedKv, type UnpackedKv } from "../table/packed-kv.ts";
+import { FLAG_RESULT_CUT, FLAG_RESULT_OMITS, FLAG_SUCCEEDED, RESULT_HEADER_BYTES } from "./result.ts";
+import { ANSWER_HEADER_BYTES } from "./txn-result.ts";
+
+/** A deletion has its counts of deleted and of returned keys before its key-values. */
+const DELETION_BYTES = 12;
+
+/** A key-value without its value, and its offset in its result. */
+export interface OmittedValue {
+  readonly kv: UnpackedKv;
+  readonly at: number;
+}
+
+/** Returns a view of each result of a batch. */
+export function splitResults(results: Uint8Array): Uint8Array[] {
+  const view = viewOf(results);
+  const split: Uint8Array[] = [];
+  for (let at = 0; at + RESULT_HEADER_BYTES <= results.length; at += split.at(-1)!.length)
+    split.push(results.subarray(at, at + Math.max(RESULT_HEADER_BYTES, view.getUint32(at, true))));
+  return split;
+}
+
+export function omitsValues(result: Uint8Array): boolean {
+  return (result[6]! & FLAG_RESULT_OMITS) !== 0;
+}
+
+/** Lists the values that one result lacks, in order. */
+export function omittedValuesOf(result: Uint8Array): OmittedValue[] {
+  const omitted: OmittedValue[] = [];
+  const op = result[5];
+  let at = RESULT_HEADER_BYTES + (op === OP_PUT ? 0 : op === OP_TXN ? 4 : DELETION_BYTES);
+  while (at < result.length) {
+    let kvs = 1;
+    if (op === OP_TXN) {
+      kvs = result[at] === KIND_TXN ? 0 : viewOf(result).getUint32(at + 4, true);
+      at += ANSWER_HEADER_BYTES;
+    }
+    for (; kvs > 0; kvs--) {
+      const kv = decodeKv(result, at);
+      if (kv.version < 0) omitted.push({ kv, at });
+      at = kv.next;
+    }
+  }
+  return omitted;
+}
+
+/** Returns the complete result. `values` has one entry for each of `omitted`. */
+export function withValues(result: Uint8Array, omitted: readonly OmittedValue[], values: readonly Uint8Array[]): Uint8Array {
+  const writer = new ByteWriter(values.reduce((bytes, value) => bytes + value.length, result.length));
+  let copied = 0;
+  for (const [place, { kv, at }] of omitted.entries()) {
+    writer.raw(result.subarray(copied, at));
+    writeUnpackedKv(writer, { ...kv, version: -kv.version, value: values[place]! });
+    copied = kv.next;
+  }
+  writer.raw(result.subarray(copied));
+  writer.setU32(0, writer.length);
+  writer.setU8(6, result[6]! & ~FLAG_RESULT_OMITS);
+  return writer.written();
+}
+
+/** Returns only the outcome of a result whose values are too large or no longer in history. */
+export function withoutKvs(result: Uint8Array): Uint8Array {
+  const isDeletion = result[5] !== OP_PUT && result[5] !== OP_TXN;
+  const cut = new Uint8Array(RESULT_HEADER_BYTES + (isDeletion ? DELETION_BYTES : 0));
+  cut.set(result.subarray(0, cut.length));
+  const view = viewOf(cut);
+  view.setUint32(0, cut.length, true);
+  view.setUint8(6, (result[6]! & FLAG_SUCCEEDED) | FLAG_RESULT_CUT);
+  if (isDeletion) view.setUint32(RESULT_HEADER_BYTES + 8, 0, true);
+  return cut;
+}
+
+/** Completes all results of a batch. Returns undefined if their omitted values exceed `bytesMax`. */
+export function withAllValues(
+  results: Uint8Array,
+  bytesMax: number,
+  valueOf: (kv: UnpackedKv) => Uint8Array | undefined,
+): Uint8Array<ArrayBuffer> | undefined {
+  const writer = new ByteWriter(results.length);
+  let bytes = 0;
+  for (const result of splitResults(results)) {
+    const omitted = omitsValues(result) ? omittedValuesOf(result) : [];
+    const values: Uint8Array[] = [];
+    for (const { kv } of omitted) {
+      const value = valueOf(kv);
+      if (value === undefined) break;
+      if ((bytes += value.length) > bytesMax) return undefined;
+      values.push(value);
+    }
+    if (values.length < omitted.length) writer.raw(withoutKvs(result));
+    else writer.raw(omitted.length === 0 ? result : withValues(result, omitted, values));
+  }
+  return writer.take();
+}
+
+function viewOf(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+}

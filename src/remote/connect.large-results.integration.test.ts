@@ -1,0 +1,99 @@
+/** Writes whose results are larger than any buffer between the node and the caller. None may fail for that. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { internalsOf } from "../client/opening/engine-internals.ts";
+import { until } from "../host/test/until.ts";
+import type { Client } from "../index.ts";
+import { startServed } from "../server/test/wire.ts";
+import { connected, relayed } from "./test/clients.ts";
+
+const SOON = { timeout: 300_000 };
+const PATIENT = { timeoutMs: 120_000 };
+const valueOf = (fill: number, length = 100_000): Uint8Array => new Uint8Array(length).fill(fill);
+const times = <T>(length: number, call: (at: number) => Promise<T>): Promise<T[]> =>
+  Promise.all(Array.from({ length }, (_, at) => call(at)));
+
+/** The results have 80 MB, and their value is replaced and compacted before they are read. */
+async function readWhileOverwriting(client: Client): Promise<void> {
+  await client.put("large", valueOf(1));
+  const reading = times(800, async (at) => {
+    const { results } = await client.txn({ success: [{ increment: "count" }, { get: "large" }] });
+    return results[0]! > at && results[1]!.version > 0 && results[1]!.value.length;
+  });
+  const replaced = client.put("large", "small", { prevKv: true });
+  const later = times(3, () => client.put("other", ""));
+  assert.deepEqual(new Set(await reading), new Set([100_000]));
+  assert.deepEqual((await replaced).prevKv?.value, valueOf(1));
+  await later;
+}
+
+test("concurrent writes get their large results, although history keeps only one revision", SOON, async (context) => {
+  const { engine, address } = await startServed(context, {}, { ...PATIENT, history: { revisionsMax: 1 } });
+  await readWhileOverwriting(engine);
+  await readWhileOverwriting(await connected(context, { endpoints: [address], ...PATIENT }));
+});
+
+test("writes that return ranges wait for their turn, in order, and get their whole results", SOON, async (context) => {
+  const { engine, address } = await startServed(context, {}, PATIENT);
+  // Keys are never omitted. These results have 75 MB of them.
+  await times(100, (at) => engine.put(`long/${String(at).padStart(30_000)}`, ""));
+  for (const client of [engine, await connected(context, { endpoints: [address], ...PATIENT })]) {
+    await client.delete("count");
+    const wide = times(25, async () => {
+      const { results } = await client.txn({ success: [{ increment: "count" }, { range: { prefix: "long/" } }] });
+      return [results[0], results[1]!.kvs.length];
+    });
+    assert.equal(await client.increment("count"), 26);
+    assert.deepEqual(
+      await wide,
+      Array.from({ length: 25 }, (_, at) => [at + 1, 100]),
+    );
+  }
+});
+
+test("a write whose response was lost gets its large result on the next connection", SOON, async (context) => {
+  const { engine, address: direct } = await startServed(context, { advertise: ["http://127.0.0.1:1"] }, { thread: "inline" });
+  const { relay, address } = await relayed(context, direct);
+  const client = await connected(context, { endpoints: [address], ...PATIENT });
+  const applied = (): number => internalsOf(engine)!.reads.indexes().appliedIndex;
+  const loseResponse = async (): Promise<void> => {
+    const before = applied();
+    relay.dropAnswers();
+    await until(() => applied() > before, 60_000);
+    relay.cut();
+    relay.mend();
+  };
+  await client.put("k", valueOf(1));
+  const lost = loseResponse();
+  assert.deepEqual((await client.put("k", valueOf(2), { prevKv: true })).prevKv?.value, valueOf(1));
+  await lost;
+
+  // The update loses its race, and the response that says so is lost too.
+  const seen: number[] = [];
+  let cut: Promise<void> | undefined;
+  await client.update("k", async (kv) => {
+    if (seen.push(kv!.value[0]!) > 1) return "updated";
+    await engine.put("k", valueOf(3));
+    cut = loseResponse();
+    return "stale";
+  });
+  await cut;
+  assert.deepEqual([seen, (await engine.get("k"))!.text()], [[2, 3], "updated"]);
+
+  await client.put("k", valueOf(4));
+  const last = client.put("k", "", { prevKv: true });
+  await client.close();
+  assert.deepEqual((await last).prevKv?.value, valueOf(4));
+});
+
+test("a transaction whose values exceed the limit reports whether it has written", SOON, async (context) => {
+  const { engine } = await startServed(context, {}, PATIENT);
+  await engine.put("large", valueOf(1, 1_000_000));
+  const gets = Array.from({ length: 70 }, () => ({ get: "large" }));
+  const txn = (version: number) =>
+    engine.txn({ compare: [{ key: "large", version }], success: [{ put: "done", value: "" }, ...gets], failure: gets });
+  await assert.rejects(txn(7), { code: "OVERLOADED", mayHaveApplied: false, message: /failure branch .* wrote nothing/ });
+  assert.equal(await engine.get("done"), undefined);
+  await assert.rejects(txn(1), { code: "OVERLOADED", mayHaveApplied: true, message: /success branch/ });
+  assert.notEqual(await engine.get("done"), undefined);
+});
