@@ -64,10 +64,35 @@ for (const [name, requestOf] of Object.entries(FLOODS)) {
   });
 }
 
+test("a burst of unauthenticated requests is read a few at a time, so another client is served first", SOON, async (context) => {
+  const { address } = await startWithUsers(context);
+  const [flood, probe] = [await dial(context, address), await dial(context, address)];
+  const check = (peer: RawPeer, id: number): Buffer[] => [
+    frame(FrameType.headers, END_HEADERS, id, peer.request("/grpc.health.v1.Health/Check")),
+    frame(FrameType.data, END_STREAM, id, grpcMessage(Buffer.alloc(0))),
+  ];
+  flood.send(...Array.from({ length: 900 }, (_, at) => check(flood, 2 * at + 1)).flat());
+  probe.send(...check(probe, 1));
+  await probe.next(({ type }) => type === FrameType.headers);
+  const served = (): number => flood.frames.filter(({ type }) => type === FrameType.headers).length;
+  assert.ok(served() < 100, `${served()} requests of the burst came first`);
+  await until(() => served() === 900, 60_000);
+});
+
+test("a connection that pipelines unauthenticated requests is closed", SOON, async (context) => {
+  const { address } = await startWithUsers(context);
+  const socket = connect(Number(address.split(":")[1]), "127.0.0.1").on("error", () => {});
+  context.after(() => socket.destroy());
+  socket.resume().write("GET /version HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(20));
+  await new Promise((resolve) => socket.on("close", resolve));
+  assert.equal(socket.bytesRead, 0);
+  assert.equal((await fetch(`http://${address}/version`)).status, 200);
+});
+
 test("a valid login overtakes the failed logins that its own address has queued", SOON, async (context) => {
   const { address } = await startWithUsers(context, { auth: { bcryptCost: 8 } });
   const guesser = await dial(context, address);
-  const count = 900;
+  const count = 300;
   const guess = (at: number): Buffer[] => [
     frame(FrameType.headers, END_HEADERS, 2 * at + 1, guesser.request(`/${AUTH}/Authenticate`)),
     frame(

@@ -15,11 +15,15 @@ import type { Credentials, Logins } from "../api/logins/logins.ts";
 import { FairTurns } from "../client/auth/fair-turns.ts";
 import { EngineError } from "../errors.ts";
 import { FairShare, sourceOf } from "../host/fair-share.ts";
-import { GrpcStatus, RpcError, UNAUTHENTICATED_BYTES_MAX } from "../rpc/index.ts";
+import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import type { Admission, RequestHeaders, Ticket, Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
 
-const STARTS_PER_ITERATION = 8;
+/** The largest request to a method or route that needs no credentials. A login needs less than half of it. */
+export const OPEN_BYTES_MAX = 8_192;
+/** Any other request will be denied. Up to this size it is decoded, so that its error is the one that etcd returns. */
+export const PROTECTED_BYTES_MAX = 1_024;
+const STARTS_PER_ITERATION = 4;
 
 export interface AdmissionOptions {
   readonly backend: Backend;
@@ -34,7 +38,7 @@ export interface AdmissionOptions {
 export class RequestAdmission implements Admission {
   readonly #options: AdmissionOptions;
   readonly #budget: FairShare;
-  /** The budget limits the length of this queue. */
+  /** Each connection has only a few requests in this queue. */
   readonly #starts = new FairTurns({ limit: "unauthenticatedRequests", runningMax: STARTS_PER_ITERATION, waitingMax: Infinity });
 
   constructor(options: AdmissionOptions) {
@@ -67,17 +71,16 @@ export class RequestAdmission implements Admission {
       onEvicted();
       evict();
     });
+    const needsUser = isProtected(headers);
+    const started = this.#starts.run({ source: sourceOf(peer.address) }, async () => (isReleased ? undefined : setImmediate()));
     const decide = async (): Promise<Verdict> => {
-      const controller = new AbortController();
-      const { signal } = controller;
-      cancel = () => controller.abort(CANCELLED);
-      await this.#starts.run({ source: sourceOf(peer.address), signal }, setImmediate);
-      if (!isProtected(headers)) return "limited";
+      await started;
+      if (isReleased || !needsUser) return "limited";
       const login = await logins.identify({
         peer,
         isTranslated: !headers.isGrpc,
         header: (name) => credentials.header(name),
-        onCancel: (callback) => (isReleased ? callback(CANCELLED) : signal.addEventListener("abort", () => callback(CANCELLED))),
+        onCancel: (callback) => (isReleased ? callback(CANCELLED) : (cancel = () => callback(CANCELLED))),
       });
       // A denial needs the leader's confirmation, because auth may just have been disabled.
       const { gate } = backend.internals;
@@ -86,6 +89,8 @@ export class RequestAdmission implements Admission {
       return "authenticated";
     };
     return {
+      bytesMax: needsUser ? PROTECTED_BYTES_MAX : OPEN_BYTES_MAX,
+      started,
       verdict: decide()
         .catch((error: unknown): Verdict => {
           denial = error;
@@ -106,6 +111,6 @@ export class RequestAdmission implements Admission {
 const CANCELLED = new RpcError(GrpcStatus.CANCELLED, "the request was cancelled");
 
 function tooLarge(): RpcError {
-  const message = `etcdserver: a request without credentials is limited to ${UNAUTHENTICATED_BYTES_MAX} bytes`;
+  const message = `etcdserver: a request without credentials is limited to ${OPEN_BYTES_MAX} bytes`;
   return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, message);
 }

@@ -15,8 +15,9 @@ import { RULES } from "../api/auth/rules.ts";
 import { requestFieldsMax } from "../api/codec/request-limits.ts";
 import { fieldsOf, fieldTypeOf } from "../api/schema/messages.ts";
 import { gatewayPathsOf } from "../api/schema/services.ts";
-import { UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX } from "../rpc/index.ts";
+import { UNAUTHENTICATED_MESSAGES_MAX } from "../rpc/index.ts";
 import { grpcMessage } from "../rpc/test/raw-peer.ts";
+import { OPEN_BYTES_MAX, PROTECTED_BYTES_MAX } from "./admission.ts";
 import { ROUTE_REQUESTS } from "./test/auth/every-route.ts";
 import { RPCS, type Call } from "./test/auth/ways.ts";
 import type { Cost } from "./test/measured-server.ts";
@@ -113,6 +114,10 @@ function isOpen({ service, method }: Call): boolean {
   return (RULES[service] as Readonly<Record<string, { readonly judging: string }>>)[method]!.judging === "open";
 }
 
+function bytesMaxOf(needsNoLogin: boolean): number {
+  return needsNoLogin ? OPEN_BYTES_MAX : PROTECTED_BYTES_MAX;
+}
+
 function denialOf(rpc: Call): RegExp {
   return isOpen(rpc) ? /without credentials is limited/ : NO_USER;
 }
@@ -141,7 +146,7 @@ test("every RPC rejects input just over each limit of gRPC at a bounded cost", S
         headers["token"] === server.token ? AUTHENTICATED_COST_MAX : UNAUTHENTICATED_COST_MAX,
       );
     // These bytes are malformed, so a denial shows that they were never decoded.
-    const long = Buffer.alloc(UNAUTHENTICATED_BYTES_MAX + 1);
+    const long = Buffer.alloc(bytesMaxOf(isOpen(rpc)) + 1);
     await check("too long", grpcMessage(long), denialOf(rpc));
     await check("too long once inflated", grpcMessage(gzipSync(long), 1), denialOf(rpc), { "grpc-encoding": "gzip" });
     await check("too long with a bad token", grpcMessage(long), isOpen(rpc) ? denialOf(rpc) : /invalid auth token/, {
@@ -164,7 +169,7 @@ test("every path of the gateway rejects input just over each limit at a bounded 
   const meter = new Meter();
   for (const rpc of RPCS) {
     for (const path of gatewayPathsOf(rpc.service, rpc.method)) {
-      const long = Buffer.alloc(UNAUTHENTICATED_BYTES_MAX + 1, `{"a":"${"a".repeat(UNAUTHENTICATED_BYTES_MAX - 7)}"}`);
+      const long = Buffer.from(`{"a":"${"a".repeat(bytesMaxOf(isOpen(rpc)) - 7)}"}`);
       await meter.check(`${path}, too long`, () => overHttp1("POST", path, long), denialOf(rpc));
       await meter.check(
         `${path}, too long over HTTP/2`,
@@ -186,8 +191,8 @@ test("every path of the gateway rejects input just over each limit at a bounded 
 
 test("every route rejects a body just over each limit at a bounded cost", SOON, async (context) => {
   const meter = new Meter();
-  const long = Buffer.alloc(UNAUTHENTICATED_BYTES_MAX + 1);
   for (const { method, path, isOpen: isOpenRoute } of ROUTE_REQUESTS) {
+    const long = Buffer.alloc(bytesMaxOf(isOpenRoute) + 1);
     const denial = isOpenRoute ? /^429 / : /^401 /;
     await meter.check(`${method} ${path}`, () => overHttp1(method, path, long), denial);
     await meter.check(`${method} ${path} over HTTP/2`, () => overHttp2({ ":method": method, ":path": path }, long), denial);

@@ -10,16 +10,24 @@ import { until } from "../../host/test/until.ts";
 import { startWithUsers, tokenOf } from "../../server/test/http-users.ts";
 import { bytes, methodOf } from "../../server/test/wire.ts";
 import { prefixRange } from "../index.ts";
-import { NO_USER, outcomeOf } from "../logins/test/served-accounts.ts";
+import { DENIED, outcomeOf } from "../logins/test/served-accounts.ts";
 
 const SOON = { timeout: 60_000 };
 
-test("an unauthenticated request is charged for its decoded size while it waits for the leader", SOON, async (context) => {
-  const { client } = await startWithUsers(context);
-  const request = { keys: Array.from({ length: 4_000 }, () => new Uint8Array(0)) };
-  const send = (): Promise<string> => outcomeOf(client.call("d_engine.client.RaftClientService", "HandleClientRead", request));
-  // Together these need more than the whole budget, so each must have released its part.
-  for (let round = 0; round < 140; round++) assert.equal(await send(), NO_USER);
+test("a denied request releases the memory that it was charged while it waited for the leader", SOON, async (context) => {
+  const { address, client } = await startWithUsers(context);
+  const headers = ["token", await tokenOf(address, "bob")];
+  const send = (length: number): Promise<string> =>
+    outcomeOf(
+      client.call(
+        "d_engine.client.RaftClientService",
+        "HandleClientRead",
+        { keys: Array.from({ length }, () => bytes("k")) },
+        { headers },
+      ),
+    );
+  // Together these need more than the largest budget, so each must have released its part.
+  for (let round = 0; round < 50; round++) assert.equal(await send(11_000), DENIED);
 });
 
 test("a user who takes all scans of a member stops no short range", SOON, async (context) => {

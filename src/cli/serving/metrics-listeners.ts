@@ -10,7 +10,7 @@ import { callPeerOf } from "../../rpc/index.ts";
 import { BodyBudget } from "../../server/http/body-budget.ts";
 import { UnsentAnswers } from "../../server/http/unsent-answers.ts";
 import { Handshakes } from "../../server/handshakes.ts";
-import { answerHalfClosed } from "../../server/http/http1-server.ts";
+import { answerHalfClosed, stopParsing } from "../../server/http/http1-server.ts";
 import { collectHttp1 } from "../../server/http/http-call.ts";
 import { refusalOf } from "../../server/http/origin-guard.ts";
 import { respondError } from "../../server/http/http-errors.ts";
@@ -27,6 +27,8 @@ const BODIES_BYTES_MAX = 1 << 20;
 /** The bytes of all answers that nobody reads. */
 const ANSWERS_BYTES_MAX = 8 << 20;
 const CONNECTIONS_MAX = 1_000;
+/** A connection is closed if it has more requests in flight. */
+const PIPELINED_MAX = 16;
 const TIMEOUT_MS = 20_000;
 const LIMITS = { headersTimeout: TIMEOUT_MS, requestTimeout: TIMEOUT_MS, maxHeaderSize: 16_384 };
 
@@ -59,7 +61,12 @@ export async function openMetricsListeners(server: Server, { metrics: places, se
     for (const unfinished of handshakes) unfinished.end();
     await closing;
   };
+  const inFlight = new WeakMap<Socket, number>();
   const onRequest: RequestListener = (request, response) => {
+    const { socket } = request;
+    inFlight.set(socket, (inFlight.get(socket) ?? 0) + 1);
+    if (inFlight.get(socket)! > PIPELINED_MAX) return stopParsing(socket.destroy());
+    response.once("close", () => inFlight.set(socket, inFlight.get(socket)! - 1));
     collectHttp1(request, response, memory, (call) => {
       const refusal = refusalOf(call, guard);
       if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);

@@ -8,8 +8,6 @@ import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { CallPeer } from "./peer.ts";
 import type { RpcError } from "./status.ts";
 
-/** The largest message or HTTP body of an unauthenticated client. A login needs less than half of it. */
-export const UNAUTHENTICATED_BYTES_MAX = 8_192;
 /** The most messages that an unauthenticated client may send on one stream. */
 export const UNAUTHENTICATED_MESSAGES_MAX = 16;
 /** The estimated memory of an open request, besides its headers and body. Whoever gets a ticket charges it first. */
@@ -17,10 +15,14 @@ export const TICKET_REQUEST_BYTES = 4_096;
 /** The memory of a buffered frame or a decoded message, besides its bytes. */
 export const TICKET_ITEM_BYTES = 512;
 
-/** "limited": the request is served within the limits above. "rejected": it fails with deny(). */
+/** "limited": the request is served within its limits. "rejected": it fails with deny(). */
 export type Verdict = "authenticated" | "limited" | "rejected";
 
 export interface Ticket {
+  /** The largest message or HTTP body. */
+  readonly bytesMax: number;
+  /** Resolves when the request has had its turn, even if it was aborted before. The verdict may take longer. */
+  readonly started: Promise<void>;
   /** Never rejects. After "authenticated", the ticket is released. */
   readonly verdict: Promise<Verdict>;
   /** May evict the request before it returns. */

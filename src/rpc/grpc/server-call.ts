@@ -19,7 +19,7 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { MemoryBudget } from "../http2/memory-budget.ts";
-import { TICKET_ITEM_BYTES, UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
+import { TICKET_ITEM_BYTES, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./inbox.ts";
 import { Later, type LaterListener } from "./later-response.ts";
@@ -98,7 +98,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     this.#registration = registration;
     this.#block = block;
     const isCompressed = requestHeadOf(block).encoding === "gzip";
-    const bytesMax = ticket === undefined ? session.messageBytesMax : UNAUTHENTICATED_BYTES_MAX;
+    const bytesMax = ticket?.bytesMax ?? session.messageBytesMax;
     this.#reader = new MessageReader(this, bytesMax, memory, isCompressed ? stream.connection : undefined);
   }
 

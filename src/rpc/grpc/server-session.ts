@@ -7,14 +7,7 @@ import { IGNORING_LISTENER } from "../http2/connection-events.ts";
 import type { Stream, StreamListener } from "../http2/stream.ts";
 import { messageHeadOf } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import {
-  PendingRequest,
-  TICKET_REQUEST_BYTES,
-  UNAUTHENTICATED_BYTES_MAX,
-  type Admission,
-  type RequestHeaders,
-  type Ticket,
-} from "./admission.ts";
+import { PendingRequest, TICKET_REQUEST_BYTES, type Admission, type RequestHeaders, type Ticket } from "./admission.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, httpHeaderOf, type HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
@@ -34,6 +27,9 @@ const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
  * its handler.
  */
 const OPEN_CALL_BYTES = 1024;
+
+/** A connection is not read while so many of its tickets wait. One read could otherwise open a thousand requests. */
+const QUEUED_TICKETS_MAX = 4;
 
 /** A session reaches its server through this interface. */
 export interface SessionOwner {
@@ -67,6 +63,8 @@ export class ServerSession {
   readonly #connection: Http2Connection;
   readonly #handlersMax: number;
   #running = 0;
+  /** The tickets that wait for their turn. */
+  #queued = 0;
 
   constructor(connection: Http2Connection, owner: SessionOwner) {
     this.#owner = owner;
@@ -112,6 +110,8 @@ export class ServerSession {
     this.#tickets.set(stream, ticket);
     stream.listener = pending;
     ticket.charge(TICKET_REQUEST_BYTES + block.listBytes);
+    if (++this.#queued >= QUEUED_TICKETS_MAX) this.#connection.pause();
+    void ticket.started.then(() => --this.#queued === 0 && this.#connection.resume());
     void ticket.verdict.then((verdict) => {
       if (stream.isClosed) return;
       const limited = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
@@ -196,7 +196,7 @@ export class ServerSession {
     { memory, limited }: { readonly memory: MemoryBudget; readonly limited: Limited | undefined },
   ): StreamListener {
     const { onHttpRequest } = this.#owner;
-    const bodyBytesMax = limited === undefined ? this.#owner.bodyBytesMax : UNAUTHENTICATED_BYTES_MAX;
+    const bodyBytesMax = limited?.ticket.bytesMax ?? this.#owner.bodyBytesMax;
     // A listener must not receive a request with incomplete headers, because it would take them
     // for complete.
     if (onHttpRequest === undefined || block.oversized) {

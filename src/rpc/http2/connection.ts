@@ -132,6 +132,20 @@ export class Http2Connection {
     if (this.sender.isFlooded) this.#onFlooded();
   }
 
+  /** Server: applies backpressure. No further frame is processed until resume(). */
+  pause(): void {
+    if (this.isClosed) return;
+    this.#reader.pause();
+    this.socket.pause();
+  }
+
+  resume(): void {
+    if (!this.#reader.isPaused) return;
+    this.wasActive = true;
+    this.#reader.resume();
+    if (!this.isClosed && !this.#reader.isPaused && !this.sender.isFlooded) this.socket.resume();
+  }
+
   /** Client: true if a stream can be opened now. */
   get hasRoom(): boolean {
     return !this.isDraining && !this.isClosed && this.streams.size < this.peerStreamsMax && this.lastStreamId < STREAM_ID_MAX - 2;
@@ -395,7 +409,7 @@ export class Http2Connection {
 
   #onDrain(): void {
     if (this.isClosed) return;
-    if (this.socket.isPaused()) this.socket.resume();
+    if (this.socket.isPaused() && !this.#reader.isPaused) this.socket.resume();
     this.#onDirty();
   }
 

@@ -23,6 +23,8 @@ export class Http2FrameReader {
   #held: Buffer | undefined;
   #heldBytes = 0;
   #stopped = false;
+  /** The bytes that have arrived during a pause. Undefined if there is no pause. */
+  #unread: Buffer[] | undefined;
 
   constructor(sink: FrameSink) {
     this.#sink = sink;
@@ -37,12 +39,14 @@ export class Http2FrameReader {
   push(chunk: Buffer): void {
     let at = 0;
     if (this.#stopped) return;
+    if (this.isPaused) return this.#keep(chunk);
     if (this.#heldBytes > 0) {
       at = this.#completeHeld(chunk);
       if (at < 0) return;
     }
     const end = chunk.length;
     while (end - at >= HTTP2_FRAME_HEADER_BYTES) {
+      if (this.#unread !== undefined) return this.#keep(chunk.subarray(at));
       const length = (chunk[at]! << 16) | (chunk[at + 1]! << 8) | chunk[at + 2]!;
       const frameEnd = at + HTTP2_FRAME_HEADER_BYTES + length;
       if (length > FRAME_BYTES_DEFAULT) return this.#tooLarge(length);
@@ -53,9 +57,29 @@ export class Http2FrameReader {
     if (at < end) this.#hold(chunk, at, end);
   }
 
+  get isPaused(): boolean {
+    return this.#unread !== undefined;
+  }
+
+  /** Emits no frame after the current one until resume(). The caller must stop reading its socket. */
+  pause(): void {
+    this.#unread ??= [];
+  }
+
+  resume(): void {
+    const unread = this.#unread ?? [];
+    this.#unread = undefined;
+    for (const chunk of unread) this.push(chunk);
+  }
+
+  #keep(chunk: Buffer): void {
+    this.#unread!.push(chunk);
+  }
+
   /** Drops the incomplete frame and reads nothing more. */
   stop(): void {
     this.#stopped = true;
+    this.#unread = undefined;
     this.#held = undefined;
     this.#heldBytes = 0;
   }

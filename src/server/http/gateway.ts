@@ -10,7 +10,7 @@ import { requestFieldsMax } from "../../api/codec/request-limits.ts";
 import type { ServiceAnswer, ServedMethod } from "../../api/handlers.ts";
 import type { MessageName } from "../../api/schema/messages.ts";
 import { Later, LongMessage, RpcError, GrpcStatus } from "../../rpc/index.ts";
-import { UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
+import { UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "../../rpc/index.ts";
 import {
   asRpcError,
   errorJson,
@@ -76,7 +76,7 @@ export class Gateway {
       call.onMessage = (text): void => {
         call.onMessage = undefined;
         call.body = Buffer.from(text);
-        if (ticket !== undefined && call.body.length > UNAUTHENTICATED_BYTES_MAX) return refuse(call, ticket.deny());
+        if (ticket !== undefined && call.body.length > ticket.bytesMax) return refuse(call, ticket.deny());
         ticket?.charge(call.body.length);
         this.#answer(method, call, ticket).catch(() => call.end());
       };
@@ -91,7 +91,7 @@ export class Gateway {
         try {
           for (const object of objectsIn(text)) {
             const bytes = REQUEST_BYTES + object.length;
-            if (ticket !== undefined && (++received > UNAUTHENTICATED_MESSAGES_MAX || object.length > UNAUTHENTICATED_BYTES_MAX))
+            if (ticket !== undefined && (++received > UNAUTHENTICATED_MESSAGES_MAX || object.length > ticket.bytesMax))
               throw ticket.deny();
             ticket?.charge(bytes);
             if (!stream.inbox.add(this.#requestOf(method, object), 0, bytes)) count(bytes);

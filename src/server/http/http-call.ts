@@ -4,14 +4,7 @@
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
-import {
-  callPeerOf,
-  TICKET_ITEM_BYTES,
-  UNAUTHENTICATED_BYTES_MAX,
-  type CallPeer,
-  type HttpExchange,
-  type Ticket,
-} from "../../rpc/index.ts";
+import { callPeerOf, TICKET_ITEM_BYTES, type CallPeer, type HttpExchange, type Ticket } from "../../rpc/index.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
 
@@ -119,7 +112,7 @@ export function collectHttp1(
   if (memory.isRejected === true) return deny();
   request.on("data", (part: Buffer) => {
     const total = bytes + part.length;
-    if (ticket !== undefined && total > UNAUTHENTICATED_BYTES_MAX) return deny();
+    if (ticket !== undefined && total > ticket.bytesMax) return deny();
     if (total > budget.bodyBytesMax) return refuse(413, `a body must have at most ${budget.bodyBytesMax} bytes`);
     if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + part.length);
     else if (!budget.grow(bytes, total)) return refuse(503, "too many large requests are under way");

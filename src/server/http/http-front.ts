@@ -15,7 +15,7 @@ import { EngineError } from "../../errors.ts";
 import type { FaultListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
 import { Gateway, refuse as refuseGatewayCall } from "./gateway.ts";
-import { refuse } from "./http1-server.ts";
+import { refuse, stopParsing } from "./http1-server.ts";
 import { collectHttp1, Http1Head, Http2Call, targetOf, type HttpCall } from "./http-call.ts";
 import { respondError } from "./http-errors.ts";
 import { refusalOf, type GuardOptions } from "./origin-guard.ts";
@@ -30,6 +30,9 @@ const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-opti
 
 /** The memory of a header name or value, besides its characters. */
 const HEADER_BYTES = 32;
+
+/** A connection is closed if it pipelines more unauthenticated requests than this. */
+const PIPELINED_TICKETS_MAX = 8;
 
 /** How many times larger a request may be as JSON than over gRPC. */
 export const JSON_FACTOR = 2;
@@ -55,6 +58,7 @@ export class HttpFront {
   readonly #unauthenticatedAnswers: UnsentAnswers;
   readonly #webSockets: WebSockets = new WebSockets();
   readonly #underWay = new Set<ServerResponse | WebSocket>();
+  readonly #queuedTickets = new WeakMap<Socket, number>();
   readonly #pipelines = new WeakMap<Socket, Pipeline>();
 
   constructor(parts: {
@@ -94,6 +98,7 @@ export class HttpFront {
 
   onHttp1(request: IncomingMessage, response: ServerResponse): void {
     const { socket } = request;
+    if (socket.destroyed) return stopParsing(socket);
     if (this.#strangers.isAskedToLeave(callPeerOf(socket))) response.setHeader("connection", "close");
     let pipeline = this.#pipelines.get(socket);
     if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined)));
@@ -130,6 +135,13 @@ export class HttpFront {
     const ticket = this.#admission.admit(headers, () => socket.destroy());
     if (ticket === undefined) return serve(undefined, false);
     request.on("error", () => {});
+    const count = (change: number): number => {
+      const queued = (this.#queuedTickets.get(socket) ?? 0) + change;
+      this.#queuedTickets.set(socket, queued);
+      return queued;
+    };
+    if (count(1) > PIPELINED_TICKETS_MAX) socket.destroy();
+    void ticket.started.then(() => count(-1));
     ending.on("error", () => {}).once("close", () => ticket.release());
     ticket.charge(
       request.rawHeaders.reduce((bytes, text) => bytes + HEADER_BYTES + text.length, TICKET_REQUEST_BYTES + headers.path.length),

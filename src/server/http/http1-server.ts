@@ -71,3 +71,13 @@ export function refuse(status: number, socket: Duplex): void {
   setTimeout(() => socket.destroy(), LINGER_MS).unref();
   socket.end(`HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`);
 }
+
+/**
+ * Skips the rest of what was read from a destroyed connection. node:http would still parse it, and one
+ * read can hold 2,000 requests. There is no public API for this, so it does nothing if the parser changes.
+ */
+export function stopParsing(socket: Duplex): void {
+  const { parser } = socket as { readonly parser?: { onIncoming?: () => number } | null };
+  // To llhttp, 2 means that the connection has switched to another protocol.
+  if (parser?.onIncoming !== undefined) parser.onIncoming = () => 2;
+}
