@@ -148,7 +148,9 @@ const parts = {
     "listeners.ts": "strangers.ts handshakes.ts listen-addresses.ts open-files.ts serve-options.ts",
     "metrics.ts": "call-counts.ts open-files.ts counted-calls.ts",
     http: "serve-options.ts strangers.ts metrics.ts",
-    threads: "call-counts.ts listen-addresses.ts open-files.ts listeners.ts serve-options.ts strangers.ts metrics.ts http",
+    "admission.ts": "http",
+    threads:
+      "admission.ts call-counts.ts listen-addresses.ts open-files.ts listeners.ts serve-options.ts strangers.ts metrics.ts http",
     "serve.ts": "advertised.ts listen-addresses.ts listeners.ts serve-options.ts http threads",
     "index.ts": "serve.ts",
   },

@@ -45,4 +45,4 @@ export { MessageQueue, type MessageListener } from "./grpc/inbox.ts";
 export { parseTimeout } from "./grpc/timeout.ts";
 export { RpcError, GrpcStatus } from "./grpc/status.ts";
 export { UNAUTHENTICATED_MESSAGES_MAX, TICKET_ITEM_BYTES, TICKET_REQUEST_BYTES } from "./grpc/admission.ts";
-export type { Admission, RequestHeaders, Ticket, Verdict } from "./grpc/admission.ts";
+export type { AdmissionControl, RequestHeaders, Ticket, Verdict } from "./grpc/admission.ts";

@@ -11,12 +11,12 @@
 import { setImmediate } from "node:timers/promises";
 import { etcdError, wireError } from "../api/etcd-errors.ts";
 import { NEEDS_USER, type Backend } from "../api/index.ts";
-import type { Credentials, Logins } from "../api/logins/logins.ts";
+import type { CallCredentials, Logins } from "../api/logins/logins.ts";
 import { FairTurns } from "../client/auth/fair-turns.ts";
 import { EngineError } from "../errors.ts";
 import { FairShare, sourceOf } from "../host/fair-share.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
-import type { Admission, RequestHeaders, Ticket, Verdict } from "../rpc/index.ts";
+import type { AdmissionControl, RequestHeaders, Ticket, Verdict } from "../rpc/index.ts";
 import { HttpCredentials } from "./http/credentials.ts";
 
 /** The largest request to a method or route that needs no credentials. A login needs less than half of it. */
@@ -35,7 +35,7 @@ export interface AdmissionOptions {
 }
 
 /** Each server thread has one. */
-export class RequestAdmission implements Admission {
+export class RequestAdmission implements AdmissionControl {
   readonly #options: AdmissionOptions;
   readonly #budget: FairShare;
   /** Each connection has only a few requests in this queue. */
@@ -55,7 +55,7 @@ export class RequestAdmission implements Admission {
     return this.#options.logins.isAuthenticated(credentials) ? undefined : this.#issue(headers, credentials, evict);
   }
 
-  #issue(headers: RequestHeaders, credentials: Credentials, evict: () => void): Ticket {
+  #issue(headers: RequestHeaders, credentials: CallCredentials, evict: () => void): Ticket {
     const { backend, logins, isProtected, onEvicted } = this.#options;
     const { peer } = headers;
     let cancel: (() => void) | undefined;

@@ -43,8 +43,8 @@ export interface LoginPlace {
 }
 
 /** Where a request carries its token or certificate. */
-export type Credentials = Pick<CallContext, "header" | "peer">;
-type IdentifiedCall = Credentials & Pick<CallContext, "isTranslated" | "onCancel">;
+export type CallCredentials = Pick<CallContext, "header" | "peer">;
+type IdentifiedCall = CallCredentials & Pick<CallContext, "isTranslated" | "onCancel">;
 
 type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
 
@@ -137,7 +137,7 @@ export class Logins {
   }
 
   /** Returns whether the credentials are already known to be valid. It starts no verification. */
-  isAuthenticated(call: Credentials): boolean {
+  isAuthenticated(call: CallCredentials): boolean {
     const header = call.header("token") ?? call.header("authorization");
     const known = header === undefined ? undefined : this.#known.get(header);
     if (header !== undefined && known?.token.use() !== true) return false;

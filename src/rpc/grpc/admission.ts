@@ -43,7 +43,7 @@ export interface RequestHeaders {
   header(name: string): string | undefined;
 }
 
-export interface Admission {
+export interface AdmissionControl {
   /** While false, every request is trusted. */
   readonly isActive: boolean;
   /** Returns undefined for an authenticated request. `evict` aborts the request. */

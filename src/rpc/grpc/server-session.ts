@@ -7,7 +7,7 @@ import { IGNORING_LISTENER } from "../http2/connection-events.ts";
 import type { Stream, StreamListener } from "../http2/stream.ts";
 import { messageHeadOf } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
-import { PendingRequest, TICKET_REQUEST_BYTES, type Admission, type RequestHeaders, type Ticket } from "./admission.ts";
+import { PendingRequest, TICKET_REQUEST_BYTES, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, httpHeaderOf, type HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
@@ -42,7 +42,7 @@ export interface SessionOwner {
   readonly callsMax: number;
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
-  readonly admission: Admission | undefined;
+  readonly admission: AdmissionControl | undefined;
   /** The number of running handlers on all connections. */
   running: number;
   onHandlerFailure(error: unknown, path: string): void;

@@ -13,7 +13,7 @@ import { ConnectionClock } from "../http2/connection-clock.ts";
 import { resolveHttp2Limits, sweepIntervalMs, wholeNumber, type Http2Limits } from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { Turn } from "../http2/turn-end-writes.ts";
-import type { Admission } from "./admission.ts";
+import type { AdmissionControl } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
@@ -71,7 +71,7 @@ export interface RpcServerOptions {
   /** Receives HTTP/2 requests that are not gRPC. Without it, they are answered with status 415. */
   readonly onHttpRequest?: HttpRequestListener;
   /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
-  readonly admission?: Admission;
+  readonly admission?: AdmissionControl;
   /**
    * Called if a handler throws an error that is not an RpcError. The client receives UNKNOWN. An
    * error from this function is thrown outside of all calls.

@@ -76,7 +76,7 @@ export class Gateway {
       call.onMessage = (text): void => {
         call.onMessage = undefined;
         call.body = Buffer.from(text);
-        if (ticket !== undefined && call.body.length > ticket.bytesMax) return refuse(call, ticket.deny());
+        if (ticket !== undefined && call.body.length > ticket.bytesMax) return rejectGatewayCall(call, ticket.deny());
         ticket?.charge(call.body.length);
         this.#answer(method, call, ticket).catch(() => call.end());
       };
@@ -130,7 +130,7 @@ export class Gateway {
       else call.respond(200, JSON_TYPE, messageToJsonBytes(method.response, decodedAnswer(method.response, response)));
     } catch (error) {
       if (isFault(error)) this.#onFault(error, method.method.path);
-      refuse(call, error);
+      rejectGatewayCall(call, error);
     }
   }
 
@@ -140,7 +140,7 @@ export class Gateway {
     try {
       stream = new GatewayCall(method, call, this.#onFault);
     } catch (error) {
-      return refuse(call, error);
+      return rejectGatewayCall(call, error);
     }
     try {
       const result = handle(stream);
@@ -167,7 +167,7 @@ export class Gateway {
 }
 
 /** Answers with an error and nothing else. */
-export function refuse(call: HttpCall, error: unknown): void {
+export function rejectGatewayCall(call: HttpCall, error: unknown): void {
   const failure = asRpcError(error);
   call.respond(httpStatusOf(failure.code), JSON_TYPE, errorJson(failure));
 }

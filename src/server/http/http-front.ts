@@ -10,11 +10,18 @@ import { TLSSocket } from "node:tls";
 import { setTimeout } from "node:timers/promises";
 import type { WebSocket } from "ws";
 import type { ServedMethod } from "../../api/index.ts";
-import { callPeerOf, RpcError, TICKET_REQUEST_BYTES, type Admission, type HttpExchange, type Ticket } from "../../rpc/index.ts";
+import {
+  callPeerOf,
+  RpcError,
+  TICKET_REQUEST_BYTES,
+  type AdmissionControl,
+  type HttpExchange,
+  type Ticket,
+} from "../../rpc/index.ts";
 import { EngineError } from "../../errors.ts";
 import type { FaultListener } from "./gateway-call.ts";
 import { BodyBudget } from "./body-budget.ts";
-import { Gateway, refuse as refuseGatewayCall } from "./gateway.ts";
+import { Gateway, rejectGatewayCall } from "./gateway.ts";
 import { refuse, stopParsing } from "./http1-server.ts";
 import { collectHttp1, Http1Head, Http2Call, targetOf, type HttpCall } from "./http-call.ts";
 import { respondError } from "./http-errors.ts";
@@ -52,7 +59,7 @@ export class HttpFront {
   readonly #guard: GuardOptions;
   readonly #bodies: BodyBudget;
   readonly #answers: UnsentAnswers;
-  readonly #admission: Admission;
+  readonly #admission: AdmissionControl;
   /** Pipelined requests are counted before their credentials are checked, so they have their own budget. */
   readonly #pipelined: BodyBudget;
   readonly #unauthenticatedAnswers: UnsentAnswers;
@@ -64,7 +71,7 @@ export class HttpFront {
   constructor(parts: {
     readonly routes: Routes;
     readonly strangers: Strangers;
-    readonly admission: Admission;
+    readonly admission: AdmissionControl;
     /** The memory for unread responses to unauthenticated clients. */
     readonly unauthenticatedBytesMax: number;
     readonly methods: readonly ServedMethod[];
@@ -172,7 +179,7 @@ export class HttpFront {
       this.#webSockets.open(request, socket, { head, answers: this.#answersOf(ticket), ticket }, (webSocket, call) => {
         this.#underWay.add(webSocket);
         webSocket.once("close", () => this.#underWay.delete(webSocket));
-        if (isRejected) refuseGatewayCall(call, ticket!.deny());
+        if (isRejected) rejectGatewayCall(call, ticket!.deny());
         else gateway?.converse(call, ticket);
       });
     });
@@ -205,7 +212,7 @@ export class HttpFront {
     const refusal = refusalOf(call, this.#guard);
     if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
     const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
-    if (isDenied) return (gateway === undefined ? respondError : refuseGatewayCall)(call, ticket!.deny());
+    if (isDenied) return (gateway === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());
     (gateway?.handle(call, ticket) ?? this.#routes.answer(call)).catch((error: unknown) => {
       // A path may have a key in it, which does not belong in the log.
       if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
