@@ -543,9 +543,9 @@ test("a thread that does not look at the results of its writes gets all of them 
     async (engine) => {
       const value = new Uint8Array(1 << 20);
       for (let i = 0; i < 5; i++) await engine.put(`large/${i}`, value);
-      const range = { prefix: "large/", limit: 5 };
+      const read = { range: { prefix: "large/" }, limit: 5 };
       const bytesRead = async (timeoutMs: number): Promise<number> => {
-        const { results } = await engine.txn({ success: [{ increment: "count" }, { range }] }, { timeoutMs });
+        const { results } = await engine.txn({ success: [{ increment: "count" }, read] }, { timeoutMs });
         return results[1]!.kvs.reduce((bytes, kv) => bytes + kv.value.length, 0);
       };
       // Calls with different timeouts do not share a batch. Their results have 200 MiB.

@@ -17,7 +17,7 @@ test("a mailbox holds one write until it is taken, and what was taken does not c
   assert.equal(sender.putWrite([other]), false);
   const first = receiver.takeWrite();
   assert.equal(sender.putWrite([other]), true);
-  const flags = { inSessions: false, isUrgent: false, isOfAccounts: false };
+  const flags = { inSessions: false, isUrgent: false, isOfAccounts: false, isWide: false, isRelayed: false };
   assert.deepEqual(receiver.takeWrite(), [{ ...other, ...flags }]);
   assert.deepEqual(first, [{ ...write, ...flags }]);
   assert.ok(first[0]!.record.buffer instanceof ArrayBuffer);
@@ -25,7 +25,7 @@ test("a mailbox holds one write until it is taken, and what was taken does not c
 
 test("a mailbox refuses what it could not give back whole", () => {
   const [sender] = ends();
-  for (const flag of ["inSessions", "isUrgent", "isOfAccounts"])
+  for (const flag of ["inSessions", "isUrgent", "isOfAccounts", "isWide", "isRelayed"])
     assert.equal(sender.putWrite([{ ...write, [flag]: true }]), false);
   assert.equal(sender.putWrite([{ ...write, record: new Uint8Array(MAILBOX_BYTES_MAX + 1) }]), false);
   assert.equal(sender.putWrite([write, { kind: "cancel", call: 1 }]), false);
