@@ -55,7 +55,10 @@ test("the README's commands work as written in a fresh clone", { skip, timeout: 
 
   async function checkStart(command: string): Promise<void> {
     const started = typeAtTerminal(command);
-    await started.said(/Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/);
+    await started.said(
+      /Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
+      600_000,
+    );
     const [, put = "", get = "", curl = ""] = await started.said(
       /try, in another terminal:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/,
     );

@@ -82,8 +82,8 @@ test("a log that is damaged by a power cut under unsafeNoFsync is refused, and t
   writeFileSync(log, readFileSync(log).fill(0, 4_096, 4_608));
   const isTold = (advice: RegExp) => (error: unknown) =>
     EngineError.is(error, "CORRUPT") && error.message.includes("unsafeNoFsync") && advice.test(error.message);
-  await assert.rejects(open(), isTold(/restore a backup/));
-  await assert.rejects(open({ peer: { listen: "127.0.0.1:0" } }), isTold(/the other members go on/));
+  await assert.rejects(open(), isTold(/Restore a backup/));
+  await assert.rejects(open({ peer: { listen: "127.0.0.1:0" } }), isTold(/To recover from the other members/));
   await assert.rejects(
     Engine.open({ dataDir }),
     (error) => EngineError.is(error, "CORRUPT") && !error.message.includes("unsafeNoFsync"),

@@ -96,15 +96,15 @@ export class Program {
 
   /**
    * Resolves when the output of the process matches, on either stream. Rejects with that output if
-   * the process exits first, or after OUTPUT_TIMEOUT_MS.
+   * the process exits first, or after `timeoutMs`.
    */
-  said(pattern: RegExp): Promise<RegExpExecArray> {
+  said(pattern: RegExp, timeoutMs = OUTPUT_TIMEOUT_MS): Promise<RegExpExecArray> {
     return new Promise((resolve, reject) => {
       const fail = (reason: string): void => {
         this.#listeners.delete(look);
         reject(new Error(`${reason} ${String(pattern)}:\n${this.#stdout}\n${this.#stderr}`));
       };
-      const timer = setTimeout(fail, OUTPUT_TIMEOUT_MS, "timed out waiting for").unref();
+      const timer = setTimeout(fail, timeoutMs, "timed out waiting for").unref();
       const look = (): void => {
         const found = pattern.exec(this.#stdout) ?? pattern.exec(this.#stderr);
         if (found === null && !this.#isOver) return;
